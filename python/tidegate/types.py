@@ -54,6 +54,7 @@ class Reason(TypedDict):
 
 
 class SuggestionView(TypedDict):
+    actions: NotRequired[list[dict[str, Any]]]
     changes: list[dict[str, Any]]
     commands: list[str]
     delays: NotRequired[list[str]]
@@ -704,9 +705,15 @@ class DeploymentFailure(TypedDict):
 
 class InstanceView(TypedDict):
     latest: bool
+    model: NotRequired[str | None]
     open_requests: int
     run: str
     state: str
+
+
+class RollbackTarget(TypedDict):
+    model: NotRequired[str | None]
+    version: str
 
 
 DeploymentState = Literal["Starting", "Ready", "Updating", "Idle", "Failed", "Deleting"]
@@ -723,7 +730,9 @@ class DeploymentStatus(TypedDict):
     min_instances: int
     model: NotRequired[str | None]
     name: str
+    pending_model: NotRequired[str | None]
     requests: int
+    rollback: NotRequired[RollbackTarget | None]
     state: DeploymentState
     waiting: int
     warnings: NotRequired[list[str]]

@@ -108,6 +108,7 @@ fn a_run_completes_after_a_drill_evicts_its_node() {
     assert_eq!(home.run("pool show default -o json").json()["evictions"], 1);
     open_gate(&home);
     assert_eq!(home.run("run wait long").code, 0);
+    assert_eq!(home.run("run show long -o json").json()["evictions"], 1);
     let nowhere = home.run("drill evict --pool nowhere --rate 20%/h");
     assert!(nowhere.code == 3 && nowhere.err.contains("nowhere"), "{nowhere:?}");
 }

@@ -131,6 +131,10 @@ pub struct SuggestionView {
     /// The changes as objects. The key `change` names the kind of each.
     #[schema(value_type = Vec<Object>)]
     pub changes: Vec<serde_json::Value>,
+    /// What each of the `commands` does, as objects whose key `kind` names it. Only for a run that is submitted.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    #[schema(value_type = Vec<Object>)]
+    pub actions: Vec<serde_json::Value>,
 }
 
 /// The price of a run's nodes, in US dollars.

@@ -59,8 +59,9 @@ pub use asset::data::{
     DataCopied, DataCopy, DataDefinition, DataEntry, DataLineage, DataListing, DataOrigin, DataUse,
 };
 pub use asset::endpoint::{
-    DEPLOYMENT_HEADER, DEPLOYMENT_TAG, DeploymentFailure, DeploymentState, DeploymentStatus, EndpointKey,
-    EndpointStatus, ExampleRequest, InstanceView, TrafficChange,
+    DEPLOYMENT_HEADER, DEPLOYMENT_TAG, DeploymentChange, DeploymentFailure, DeploymentState,
+    DeploymentStatus, EndpointKey, EndpointStatus, ExampleRequest, InstanceView, MODEL_HEADER,
+    RollbackTarget, TrafficChange, extract_deployment_settings,
 };
 pub use asset::schedule::{
     ScheduleDefinition, ScheduleSettings, ScheduleStatus, ScheduleTriggered, ScheduledTime,
@@ -140,7 +141,7 @@ pub use run::{
     LoanAnswer, NeedView, ProgressView, Reason, RunDetails, RunSettings, RunState, RunStatus, RunSummary,
     Touched,
 };
-pub use run_change::{DrainReason, RunChange, RunDependency};
+pub use run_change::{DrainReason, PoolChange, RunChange, RunDependency};
 pub use run_name::{friendly_name, name_from_seed};
 pub use secret::{PrivateValues, SecretPut, SecretView, ShellCreate, ShellView};
 pub use spelling::{UnknownWord, read_region, read_tier};

@@ -289,10 +289,10 @@ pub struct RunDetails {
     pub private_variables: BTreeMap<String, String>,
     /// The element that the following fields describe: its index in the array, or its rank in a distributed run.
     pub element: u32,
-    /// The number of times that the provider evicted the element's node. 0 after the element has ended.
+    /// The number of times that the provider evicted the element's node.
     #[serde(default)]
     pub evictions: u16,
-    /// The number of times that the element was preempted for another run. 0 after the element has ended.
+    /// The number of times that the element was preempted for another run.
     #[serde(default)]
     pub preemptions: u16,
     /// The number of times that the element has yielded or moved since its metrics' steps last showed that it keeps its

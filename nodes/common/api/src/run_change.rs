@@ -1,4 +1,4 @@
-//! Types of the routes that change runs that have not ended, and drain nodes and pools.
+//! Types of the routes that change runs that have not ended, change pools, and drain nodes and pools.
 
 use crate::run::DependsOnName;
 use crate::times::Timestamp;
@@ -67,4 +67,12 @@ pub struct DrainReason {
     /// The reason for the drain, which lists and explanations show. May be empty.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub reason: String,
+}
+
+/// A request to change some settings of a pool. All others stay as they are.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+pub struct PoolChange {
+    /// Changes as for `tidegate pool apply --set`, such as `max_instances=8`. The value `null` removes a key.
+    pub changes: Vec<String>,
 }

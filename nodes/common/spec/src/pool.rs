@@ -11,6 +11,7 @@ use tidegate_types::settings::QueueOrder;
 use tidegate_types::stall::StallRules;
 
 use crate::diagnostics::error::SpecError;
+use crate::job::changes::{JobChangeError, set_all};
 use crate::job::{MountRequest, malformed};
 use crate::reader::fields::{Field, Fields, MAX_SECONDS, MapSchema};
 use crate::reader::source::SourceText;
@@ -246,6 +247,17 @@ impl PoolSpec {
     /// As for a file, with keys but without line numbers.
     pub fn from_json(value: &Value) -> Result<PoolSpec, SpecError> {
         YamlNode::deserialize(value).map_err(malformed).and_then(|node| PoolSpec::from_node(&node))
+    }
+
+    /// Returns a copy of the pool with `changes` applied, each of the form `KEY=VALUE`. The pool is checked only after
+    /// the last change, since some keys belong together.
+    ///
+    /// # Errors
+    /// When a key cannot be set, or the changed pool is not valid.
+    pub fn with_changes(&self, changes: &[String]) -> Result<PoolSpec, JobChangeError> {
+        let mut keys = serde_json::json!(self);
+        set_all(&mut keys, changes)?;
+        PoolSpec::from_json(&keys).map_err(JobChangeError::Job)
     }
 
     fn from_node(node: &YamlNode) -> Result<PoolSpec, SpecError> {

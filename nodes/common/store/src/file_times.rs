@@ -61,6 +61,11 @@ impl FileTimes {
         FileTimes(vec![0; tree.entries().len()])
     }
 
+    /// Returns the time of each entry of the tree, in seconds since 1970.
+    pub fn list_seconds(&self) -> Vec<u64> {
+        self.0.iter().map(|time| (time / NANOS).max(0).cast_unsigned()).collect()
+    }
+
     pub fn encode(&self) -> Vec<u8> {
         rmp_serde::to_vec(&self.0).expect("numbers always have an encoding")
     }

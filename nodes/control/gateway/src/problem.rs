@@ -18,6 +18,7 @@ use tidegate_controller::{
 use tidegate_reconcile::{ReconcileError, ReconcileFault};
 use tidegate_scheduler::Refusal;
 use tidegate_scheduler::action::Hint;
+use tidegate_spec::changes::JobChangeError;
 use tidegate_spec::{SpecError, hide_passwords};
 use tidegate_store::{HistoryError, StoreError};
 
@@ -538,6 +539,16 @@ pub(crate) fn bad_spec(prefix: &str, errors: &[SpecError]) -> ApiError {
     problem.key = findings.first().and_then(|finding| finding.key.clone());
     problem.findings = findings;
     ApiError(problem.into())
+}
+
+/// Returns the error for `changes` of the form `KEY=VALUE`. `prefix` precedes the key of a value that is invalid.
+pub(crate) fn bad_change(prefix: &str, error: JobChangeError) -> ApiError {
+    match error {
+        JobChangeError::Job(error) => bad_spec(prefix, &[error]),
+        JobChangeError::Key { .. } | JobChangeError::Unused { .. } => {
+            bad_request(error.to_string()).at("changes")
+        }
+    }
 }
 
 #[cfg(test)]

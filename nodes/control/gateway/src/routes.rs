@@ -81,7 +81,7 @@ fn by_role() -> Vec<Route> {
         User => [portal::links::show_features, portal::certificate::show, portal::sessions::end],
         InWorkspace(Contributor) => [portal::links::create],
         InWorkspace(Contributor) => [secrets::seal_values],
-        InWorkspace(Reader) => [homes::list, homes::show, homes::get_files],
+        InWorkspace(Reader) => [homes::list, homes::show, homes::get_files, homes::get_file, homes::archive::get],
         InWorkspace(Contributor) => [
             homes::delete, homes::remove_files, homes::check_out, homes::create_code, runs::independent::submit_independent,
         ],
@@ -103,10 +103,10 @@ fn by_role() -> Vec<Route> {
             tracked::move_run, tracked::delete, schedules::pause, schedules::resume, schedules::remove,
             schedules::run_now, assets::batch::invoke, assets::data::files::copy, assets::data::files::remove,
             endpoints::set_traffic, endpoints::create_key, endpoints::revoke_key, endpoints::remove,
-            endpoints::remove_deployment, endpoints::rollback::roll_back,
+            endpoints::remove_deployment, endpoints::rollback::roll_back, endpoints::change::set,
         ],
         InWorkspace(Operator) => [
-            pools::put, pools::delete, pools::drain, pools::resume, tokens::create, webhooks::send_test,
+            pools::put, pools::set, pools::delete, pools::drain, pools::resume, tokens::create, webhooks::send_test,
             teams::put, teams::delete, run_quotas::put,
         ],
         InWorkspaces(Reader) => [list::list, pools::list, nodes::list, usage::list, top::list_top, costs::report, run_quotas::list],

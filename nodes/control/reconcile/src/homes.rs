@@ -27,6 +27,7 @@ use tidegate_scheduler::access::{Requester, SERVER_USER, principal};
 use tidegate_scheduler::command::AssetChange;
 use tidegate_scheduler::sorting::CompactSort;
 use tidegate_spec::{CommandJob, JobProgram};
+use tidegate_store::{FileTimes, FolderTree};
 
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 const LISTED_ENTRIES: usize = 10;
@@ -67,6 +68,19 @@ pub async fn export(app: &Services, user: &str, workspace: &str, owner: &str) ->
         RunCheckpoints::from_private(home.files.to_snapshot(), user).store_latest(app, workspace).await?;
     let files = files.ok_or_else(|| not_found(format!("the home of {owner} is empty")))?;
     Ok(OutputView { name: "home".to_owned(), ..files })
+}
+
+/// Returns the files of a home with the times at which they were written, including what running sessions have stored.
+pub async fn load_files(
+    app: &Services,
+    user: &str,
+    workspace: &str,
+    owner: &str,
+) -> ReconcileResult<(FolderTree, FileTimes)> {
+    require_access(app, user, workspace, owner)?;
+    let home = Home::load(app, workspace, owner).await?;
+    home.require_stored()?;
+    home.files.to_snapshot().directory_tree().map_err(internal)
 }
 
 /// Removes one file or directory from a home.

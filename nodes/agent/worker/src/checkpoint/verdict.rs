@@ -126,7 +126,10 @@ impl CheckpointSaver {
         };
 
         let record = &self.ledger.record;
-        let mark = record.find_new_mark(&outline, checked);
+        let mut mark = record.find_new_mark(&outline, checked);
+        if let Some(mark) = mark.as_mut().filter(|_| is_declared) {
+            mark.declared = self.declared_at;
+        }
         let finished = if is_declared { self.declared_at } else { stop_point };
         let progress = match (finished, &mark) {
             _ if self.would_lose_by_stopping(&snapshot, is_declared) => SaveProgress::None,

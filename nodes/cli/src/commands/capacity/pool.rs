@@ -2,7 +2,6 @@
 
 use super::cost::{dollars, format_spending};
 use crate::commands::cluster::status::nodes;
-use crate::commands::submit::set_all;
 use crate::commands::warnings::ClusterNames;
 use crate::error::CliError;
 use crate::output::{OutputFormat, note, try_deleting};
@@ -12,6 +11,7 @@ use serde_json::{Value, json};
 use std::path::{Path, PathBuf};
 use tidegate_api::{DrainReason, PoolView};
 use tidegate_client::Client;
+use tidegate_spec::changes::JobChangeError;
 use tidegate_spec::{Converted, Document, PoolSpec, find_unsupported_in_pool, read_file};
 use tidegate_types::action::{in_workspace, quoted_path};
 use tidegate_types::ids::THIS_MACHINE;
@@ -167,13 +167,12 @@ pub(crate) fn to_pool_spec(pool: &PoolView) -> Result<PoolSpec, CliError> {
     PoolSpec::from_json(&pool.file()).map_err(|error| CliError::Spec(vec![error]))
 }
 
-/// Returns `pool` with the `--set` `changes` applied. The pool is checked only after the last change, since some keys
-/// belong together.
+/// Returns `pool` with the `--set` `changes` applied.
 fn with_changes(pool: &PoolSpec, changes: &[String]) -> Result<PoolSpec, CliError> {
-    let mut value = serde_json::to_value(pool).map_err(anyhow::Error::from)?;
-    set_all(&mut value, changes)?;
-    PoolSpec::from_json(&value)
-        .map_err(|error| CliError::Usage(format!("--set {}: {error}", changes.join(" --set "))))
+    pool.with_changes(changes).map_err(|error| match error {
+        JobChangeError::Job(error) => CliError::Usage(format!("--set {}: {error}", changes.join(" --set "))),
+        error => CliError::Usage(format!("--set {error}")),
+    })
 }
 
 impl PoolShowArgs {

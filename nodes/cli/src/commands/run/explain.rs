@@ -165,6 +165,7 @@ mod tests {
             commands: commands.iter().map(|command| (*command).to_owned()).collect(),
             starts_in_ms: 60_000,
             changes: Vec::new(),
+            actions: Vec::new(),
             stops: Vec::new(),
             delays: Vec::new(),
         };

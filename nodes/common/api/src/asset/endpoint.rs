@@ -1,12 +1,16 @@
 //! Types of the routes of online endpoints.
 
+use crate::model::MODEL_PROPERTY;
 use crate::times::Timestamp;
 use serde::{Deserialize, Serialize};
+use serde_json::Value;
 use std::collections::BTreeMap;
 use utoipa::ToSchema;
 
 /// The header that selects a deployment in a request, and that names the deployment in each response.
 pub const DEPLOYMENT_HEADER: &str = "azureml-model-deployment";
+/// The header that names the model version that has answered. Only the users of the workspace get it, and no key does.
+pub const MODEL_HEADER: &str = "tidegate-model";
 /// The tag of a run that is an instance of a deployment.
 pub const DEPLOYMENT_TAG: &str = "tidegate.deployment";
 
@@ -43,9 +47,16 @@ pub struct DeploymentStatus {
     pub name: String,
     /// The deployment's current state.
     pub state: DeploymentState,
-    /// The registered model, as `NAME:VERSION`. Absent if the deployment has none.
+    /// The registered model that answers requests, as `NAME:VERSION`. During an update, it is the earlier one until an
+    /// instance of the new one is ready. Absent if the deployment has none.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub model: Option<String>,
+    /// The model that was applied last, if it is not the one that answers: it is starting, or has failed to.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub pending_model: Option<String>,
+    /// What a rollback would restore. Absent if no earlier version has worked.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub rollback: Option<RollbackTarget>,
     /// The minimum number of instances.
     pub min_instances: u32,
     /// The maximum number of instances.
@@ -75,6 +86,38 @@ pub struct DeploymentStatus {
     pub warnings: Vec<String>,
 }
 
+/// The earlier version of a deployment to which it can roll back.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct RollbackTarget {
+    /// The version of the deployment.
+    pub version: String,
+    /// Its registered model, as `NAME:VERSION`. Absent if it has none.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub model: Option<String>,
+}
+
+/// A request to change some settings of a deployment. All others stay as they are.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+pub struct DeploymentChange {
+    /// Changes as for `tidegate deploy --set`, such as `model=azureml:pets:2`. The value `null` restores a default.
+    pub changes: Vec<String>,
+    /// Creates the deployment, with the settings of this other one of its endpoint. The traffic stays as it is.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub like: Option<String>,
+}
+
+/// Returns the keys of a deployment's stored `definition`, with the model's pinned version in place of an alias.
+pub fn extract_deployment_settings(definition: &Value) -> Value {
+    let mut keys = definition.clone();
+    let pinned = keys.as_object_mut().and_then(|keys| keys.shift_remove("pinned")).unwrap_or_default();
+    if let Some(model) = pinned["job"]["properties"][format!("{MODEL_PROPERTY}model")].as_str() {
+        let place = if keys["model"].is_object() { &mut keys["model"]["path"] } else { &mut keys["model"] };
+        *place = format!("azureml:{model}").into();
+    }
+    keys
+}
+
 /// The state of a deployment.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub enum DeploymentState {
@@ -101,6 +144,9 @@ pub struct InstanceView {
     pub state: String,
     /// Whether the instance runs the version that was applied last.
     pub latest: bool,
+    /// The registered model of the instance, as `NAME:VERSION`. Absent if it has none, or its version is no longer kept.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub model: Option<String>,
     /// The number of requests that the instance is processing, or that are waiting for it.
     pub open_requests: u32,
 }

@@ -32,6 +32,9 @@ pub struct PoolHolders {
     pub team: Option<String>,
     /// The number of vCPU on all nodes of the pool, including those that are booting or idle.
     pub vcpu: u64,
+    /// The number of GPUs on those nodes.
+    #[serde(default)]
+    pub gpus: f64,
     pub queued_elements: u64,
     /// The holders of the pool's resources, starting with the one that has the most vCPU.
     pub holders: Vec<PoolHolder>,

@@ -12,6 +12,9 @@ pub struct RunCounts {
     pub total: u64,
     /// The number of runs by state, ignoring the `state` filter. States without runs are absent.
     pub states: BTreeMap<String, u64>,
+    /// Marks the last run that had been submitted when the runs were counted. A change of the counted runs takes it.
+    #[serde(default)]
+    pub watermark: u64,
 }
 
 /// The runs to change: either those in `names`, or all that match the filter in the query.
@@ -25,6 +28,10 @@ pub struct ChosenRuns {
     /// nothing is changed.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub expected: Option<u64>,
+    /// The `watermark` of the count that gave `expected`. With it, runs that were submitted later are left alone, and
+    /// fewer runs than expected may match, as in a queue that moves.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub watermark: Option<u64>,
 }
 
 /// The elements to change.
@@ -51,6 +58,9 @@ pub struct TouchedRuns {
 pub struct RefusedRun {
     /// The run or element, as `NAME` or `NAME[ELEMENT]`.
     pub name: String,
+    /// The kind of the refusal, as in the `type` of a problem.
+    #[serde(default)]
+    pub kind: String,
     /// The reason why the change was refused.
     pub detail: String,
 }

@@ -6,9 +6,6 @@ use serde_json::{Value, json};
 
 use crate::values::expand::fill_expression;
 
-/// The tag by which the runs of a schedule are found.
-const TAG: &str = "tidegate.schedule";
-
 /// One run of a schedule.
 #[derive(Debug, Clone, Copy)]
 pub struct ScheduledRun<'a> {
@@ -18,6 +15,9 @@ pub struct ScheduledRun<'a> {
 }
 
 impl ScheduledRun<'_> {
+    /// The tag by which the runs of a schedule are found.
+    pub const TAG: &'static str = "tidegate.schedule";
+
     /// Returns the job `template` with the schedule's tag, and with Azure ML's macros filled in. Anything malformed is
     /// left for the parser to refuse.
     pub fn job(&self, template: &Value) -> Value {
@@ -37,7 +37,7 @@ impl ScheduledRun<'_> {
             *tags = json!({});
         }
         if let Value::Object(tags) = tags {
-            tags.insert(TAG.to_owned(), self.schedule.into());
+            tags.insert(Self::TAG.to_owned(), self.schedule.into());
         }
         job
     }

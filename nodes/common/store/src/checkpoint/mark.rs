@@ -28,6 +28,9 @@ pub struct SaveMark {
     pub attempt: u32,
     /// When the last file was written.
     pub written: i64,
+    /// When the program declared the save complete, if it did.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub declared: Option<i64>,
     /// The value of `written` in the first snapshot of this save.
     pub(super) first_written: i64,
     /// When the attempt's previous save was written.

@@ -90,20 +90,33 @@ async fn put(
     wanted: JsonBody<AssetPut>,
 ) -> ApiResult {
     let asset = AssetKey::new(&scope.name(), handler.kind(), &name);
-    let call = AssetCall { app: &app, caller: &caller, asset: &asset };
-    let (put, prepared) = admit(handler, call, wanted.into_inner().0, SubmitPurpose::Run).await?;
-    let (version, known) = to_added_version(app.execute(&caller, key, put).await?)?;
+    let (version, is_new) = add_version(&app, handler, &caller, key, &asset, wanted.into_inner().0).await?;
+    let found = app.read(move |core| find(handler, core.state(), &asset, &version)).await??;
+    let mut response = if is_new { HttpResponse::Created() } else { HttpResponse::Ok() };
+    Ok(response.json(found))
+}
+
+/// Checks and stores a version of `asset`. Returns the version, and whether it counts as created.
+async fn add_version(
+    app: &App,
+    handler: &'static dyn KindHandler,
+    caller: &Caller,
+    key: IdempotencyKey,
+    asset: &AssetKey,
+    wanted: AssetPut,
+) -> ApiResult<(String, bool)> {
+    let call = AssetCall { app, caller, asset };
+    let (put, prepared) = admit(handler, call, wanted, SubmitPurpose::Run).await?;
+    let (version, known) = to_added_version(app.execute(caller, key, put).await?)?;
     if let Some(relabel) = label_command(call, &version, prepared.labels).await? {
-        owners::permit(&app, &caller, &relabel.key, &relabel.change).await?;
-        app.execute(&caller, key.part(1), command(relabel.key, relabel.change)).await?;
+        owners::permit(app, caller, &relabel.key, &relabel.change).await?;
+        app.execute(caller, key.part(1), command(relabel.key, relabel.change)).await?;
     }
     if asset.kind.properties().keeps_one_version {
-        keep_only_latest(&app, &asset).await?;
+        keep_only_latest(app, asset).await?;
     }
     handler.after_put(call, key).await?;
-    let found = app.read(move |core| find(handler, core.state(), &asset, &version)).await??;
-    let mut response = if known || prepared.is_update { HttpResponse::Ok() } else { HttpResponse::Created() };
-    Ok(response.json(found))
+    Ok((version, !known && !prepared.is_update))
 }
 
 async fn dry_run(

@@ -1,10 +1,13 @@
 //! Shows, fetches and deletes the homes of sessions, and makes code from their files.
 
+pub(crate) mod archive;
+
 use crate::app::App;
 use crate::caller::Caller;
 use crate::named_fields::JsonBody;
 use crate::problem::ApiResult;
 use crate::routes::parameters::WorkspaceQuery;
+use crate::routes::runs::outputs::serve_file_or_entries;
 use actix_web::{HttpResponse, delete, get, post, web};
 use serde::Deserialize;
 use tidegate_api::{HomeCheckout, HomeView, OutputView, Page, SessionCode, SessionCodeCreate};
@@ -87,6 +90,25 @@ pub(crate) async fn get_files(
 ) -> ApiResult {
     let files = homes::export(&app, caller.user(), &scope.name(), query.resolve_owner(&caller)).await?;
     Ok(HttpResponse::Ok().json(files))
+}
+
+/// Returns a file of a home. Without a path, lists the path, kind, size and digest of everything in the home.
+#[utoipa::path(operation_id = "get_home_file", tag = "homes",
+    params(("path" = String, Path, description = "The path of a file in the home."), HomeQuery, WorkspaceQuery), responses(
+    (status = 200, description = "The file's content, or the list of files and directories.", content(
+        (crate::routes::parameters::Bytes = "application/octet-stream"), (crate::routes::parameters::Text = "application/json"))),
+))]
+#[get("/api/v1/home/files/{path:.*}")]
+pub(crate) async fn get_file(
+    app: web::Data<App>,
+    caller: Caller,
+    path: web::Path<String>,
+    query: web::Query<HomeQuery>,
+    scope: web::Query<WorkspaceQuery>,
+) -> ApiResult {
+    let owner = query.resolve_owner(&caller);
+    let (tree, _) = homes::load_files(&app, caller.user(), &scope.name(), owner).await?;
+    serve_file_or_entries(&app, &tree, &path, &format!("the home of {owner}")).await
 }
 
 /// Removes a file or directory from a home. A running session keeps its own copy.

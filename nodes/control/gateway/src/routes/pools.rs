@@ -30,7 +30,7 @@ use crate::vocabulary::{self, gpus};
 use actix_web::{HttpResponse, delete, get, post, put, web};
 use serde_json::{Map, Value, json};
 use sizes::find_catalogue_size;
-use tidegate_api::{DrainReason, Page, PoolDelete, PoolView, PutEffect, PutPreview, read_region};
+use tidegate_api::{DrainReason, Page, PoolChange, PoolDelete, PoolView, PutEffect, PutPreview, read_region};
 use tidegate_controller::{InvalidSettings, LocalSettings, ProviderSettings};
 use tidegate_scheduler::access::{AccessRole, Requester, SERVER_USER};
 use tidegate_scheduler::command::{ClientCommand, PoolSettings};
@@ -99,19 +99,49 @@ pub(crate) async fn put(
     body: JsonBody<Value>,
 ) -> ApiResult {
     let spec = read_spec(name.into_inner(), body.into_inner().0)?;
+    apply(&app, &caller, key, &scope, spec).await
+}
+
+/// Changes some settings of an existing pool, and keeps all others.
+#[utoipa::path(operation_id = "set_pool", tag = "pools", params(("name" = String, Path, description = "The name of the pool."), WorkspaceQuery),
+    request_body = PoolChange, responses(
+    (status = 200, description = "The changed pool.", body = PoolView),
+))]
+#[post("/api/v1/pools/{name}/set")]
+pub(crate) async fn set(
+    app: web::Data<App>,
+    caller: Caller,
+    key: IdempotencyKey,
+    name: web::Path<String>,
+    scope: web::Query<WorkspaceQuery>,
+    wanted: JsonBody<PoolChange>,
+) -> ApiResult {
+    let pool = read_view(&app, scope.name(), name.into_inner()).await?;
+    let present = PoolSpec::from_json(&pool.file()).map_err(problem::internal)?;
+    let changed = present.with_changes(&wanted.changes).map_err(|error| problem::bad_change("", error))?;
+    apply(&app, &caller, key, &scope, read_spec(pool.name, json!(changed))?).await
+}
+
+async fn apply(
+    app: &App,
+    caller: &Caller,
+    key: IdempotencyKey,
+    scope: &WorkspaceQuery,
+    spec: PoolSpec,
+) -> ApiResult {
     app.admission.check_pool_mounts(&scope.name(), &spec).await?;
-    let rules = stall_rules::change(&app, scope.name(), &spec).await?;
-    let options = options::change(&app, scope.name(), &spec).await?;
-    let command = build_command(&app, &caller, scope.name(), &spec).await?;
-    let warnings = rented_pools::list_warnings(&app, &spec).await?;
-    app.execute(&caller, key, command).await?;
+    let rules = stall_rules::change(app, scope.name(), &spec).await?;
+    let options = options::change(app, scope.name(), &spec).await?;
+    let command = build_command(app, caller, scope.name(), &spec).await?;
+    let warnings = rented_pools::list_warnings(app, &spec).await?;
+    app.execute(caller, key, command).await?;
     if let Some(rules) = rules {
-        app.execute(&caller, key.part(1), rules).await?;
+        app.execute(caller, key.part(1), rules).await?;
     }
     if let Some(options) = options {
-        app.execute(&caller, key.part(2), options).await?;
+        app.execute(caller, key.part(2), options).await?;
     }
-    let mut applied = read_view(&app, scope.name(), spec.name).await?;
+    let mut applied = read_view(app, scope.name(), spec.name).await?;
     if let Some(rental) = &mut applied.rental {
         rental.warnings = warnings;
     }

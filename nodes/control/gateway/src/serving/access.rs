@@ -28,6 +28,8 @@ pub(super) struct EndpointAccess<'a> {
     pub(super) permit: Permit,
     /// The user against whose rate limit the request counts.
     pub(super) user: Option<String>,
+    /// Whether the caller has sent a key, and so may be a stranger to the workspace.
+    pub(super) has_key: bool,
     pub(super) endpoints: Vec<&'a RoutedEndpoint>,
 }
 
@@ -71,10 +73,11 @@ impl<'a> ServedAddress<'a> {
                 RouteNeed::InWorkspace(AccessRole::Contributor),
             ),
         };
+        let has_key = matches!(credential, CallerCredential::EndpointKey { .. });
         let permit = Permit::new(app.clone(), credential, need, Some(self.workspace.to_owned()));
         match permit.check().await {
             Err(problem) if problem.status == 401 => Err(self.refusal(WRONG_KEY)),
-            checked => Ok(EndpointAccess { user: checked?, permit, endpoints }),
+            checked => Ok(EndpointAccess { user: checked?, has_key, permit, endpoints }),
         }
     }
 

@@ -162,6 +162,18 @@ impl Exchange {
         });
     }
 
+    /// Returns the registered model of the instance that has taken the request, if it has one.
+    pub(super) fn find_model(&self) -> Option<String> {
+        let (_, InstanceRequestGuard(link)) = self.slot.as_ref()?;
+        // The instance may be newer than the table with which the request was routed.
+        let table = self.app.serving.table();
+        let deployment = table.deployments.get(&self.deployment.stored.key)?;
+        let mut instances = deployment.instances.iter();
+        let instance =
+            instances.find(|known| known.link.as_ref().is_some_and(|own| own.fence == link.fence))?;
+        deployment.stored.version_of(Some(instance.build))?.model()
+    }
+
     /// Records a failure and returns its error. `what` completes a sentence whose subject is the deployment.
     pub(super) fn fail(&mut self, status: u16, what: impl std::fmt::Display) -> ApiError {
         let (code, title) = match status {

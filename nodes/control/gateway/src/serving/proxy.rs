@@ -17,7 +17,7 @@ use actix_web::{HttpRequest, HttpResponse, ResponseError};
 use std::sync::Arc;
 use std::time::Duration;
 use tidegate_admission::shares::{ShareHolder, budgets};
-use tidegate_api::DEPLOYMENT_HEADER;
+use tidegate_api::{DEPLOYMENT_HEADER, MODEL_HEADER};
 use tidegate_reconcile::serving::stored::StoredEndpoint;
 use tidegate_reconcile::serving::table::{RoutedDeployment, RoutedEndpoint, RoutingTable};
 use tidegate_scheduler::asset::{AssetKey, AssetKind};
@@ -31,6 +31,7 @@ pub(super) struct AdmittedCall<'a> {
     app: &'a web::Data<App>,
     permit: &'a Permit,
     workspace: &'a str,
+    has_key: bool,
     pub(super) request: &'a HttpRequest,
     payload: Payload,
     /// The body, once it has been read.
@@ -92,7 +93,9 @@ async fn handle_admitted(
     let respond = async |payload| {
         // Do not read a WebSocket's payload as a body, because it is the rest of the connection.
         let body = is_websocket(request).then(Bytes::new);
-        let mut call = AdmittedCall { app, permit, workspace: address.workspace, request, payload, body };
+        let has_key = access.has_key;
+        let mut call =
+            AdmittedCall { app, permit, workspace: address.workspace, has_key, request, payload, body };
         let result = match address.named {
             Some(endpoint) => call.forward(address, endpoint).await,
             None => Box::pin(openai::handle_request(&mut call, address, &access.endpoints)).await,
@@ -144,7 +147,12 @@ impl AdmittedCall<'_> {
             exchange.mirror(copy, head.clone(), body.clone());
         }
         let head = exchange.send(head, &body).await?;
-        let response = headers::for_caller(self.request, &prefix, &head);
+        let mut response = headers::for_caller(self.request, &prefix, &head);
+        if !self.has_key
+            && let Some(model) = exchange.find_model().and_then(|model| HeaderValue::from_str(&model).ok())
+        {
+            response.insert_header((MODEL_HEADER, model));
+        }
         match head.status {
             101 if is_websocket(self.request) => {
                 Ok(response::tunnel(response, exchange, self.payload.take(), self.permit.clone()))

@@ -147,3 +147,19 @@ fn limiting_one_tier_of_a_workspace_warns_that_the_other_is_unlimited() {
     assert_eq!(warning("dedicated", None), None);
     assert!(warning("low_priority", Some(4)).unwrap().contains("`--tier dedicated`"));
 }
+
+#[test]
+fn a_change_of_a_pool_keeps_its_other_settings() {
+    let server = TestGateway::start();
+    let file = json!({"max_instances": 0, "tier": "low_priority", "tidegate": {"preemption": "bands", "yield_after": "1h"}});
+    let mut expected = server.put("/pools/small", &file).json();
+    let set =
+        |pool: &str, change: &str| server.post(&format!("/pools/{pool}/set"), &json!({"changes": [change]}));
+    expected["max_instances"] = json!(3);
+    assert_eq!(set("small", "max_instances=3").json(), expected);
+
+    assert_eq!(set("small", "max_instances=many").json()["key"], "max_instances");
+    assert_eq!(set("small", "max_instances").json()["key"], "changes");
+    assert_eq!(set("other", "max_instances=3").status, 404);
+    assert_eq!(server.get("/pools/small").json(), expected);
+}

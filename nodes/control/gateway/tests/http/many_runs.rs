@@ -104,6 +104,21 @@ fn bulk_changes_select_runs_by_name_or_by_filter_with_an_expected_count() {
 }
 
 #[test]
+fn a_change_with_a_watermark_follows_a_moving_queue_and_spares_later_runs() {
+    let server = with_runs();
+    let counts = server.get("/runs:counts?state=Queued").json();
+    let counted = |expected: u64| json!({"expected": expected, "watermark": counts["watermark"]});
+    assert_eq!(server.post("/runs/a/cancel", &json!({})).status, 200);
+    assert_eq!(server.post("/runs", &json!({"name": "e", "job": job()})).status, 201);
+
+    assert_eq!(server.post("/runs:cancel?state=Queued", &counted(1)).status, 409);
+    assert_eq!(server.post("/runs:cancel?state=Queued", &counted(3)).json()["runs"], 2);
+    assert_eq!(names(&server, "state=Queued"), "e");
+    let again = server.post("/runs:cancel", &json!({"names": ["a"]})).json();
+    assert_eq!(again["refused"][0]["kind"], "urn:tidegate:problem:already-ended");
+}
+
+#[test]
 fn changes_and_events_are_filtered_by_workspace() {
     let server = with_runs();
     let head = format!("Host: {}\nAuthorization: Bearer {TOKEN}\nAccept: text/event-stream", server.address);

@@ -150,3 +150,13 @@ fn a_schedule_created_from_a_run_keeps_its_array_size_and_scheduler_settings() {
     assert_eq!(run["keep_files"], 1024);
     assert_eq!(server.get(&format!("{path}/job")).json()["job"]["tidegate"]["on_disconnect"], "continue");
 }
+
+#[test]
+fn a_copy_has_the_present_priority_and_belongs_to_no_schedule() {
+    let tags = json!({"tidegate.schedule": "nightly", "data": "v2"});
+    let job = json!({"command": "true", "tags": tags, "tidegate": {"priority": 20}});
+    let server = with_run(&json!({"name": "first", "job": job}));
+    assert_eq!(server.post("/runs/first/set", &json!({"priority": 70})).status, 204);
+    let second = resubmitted(&server, &[]);
+    assert_eq!((&second["priority"], &second["tags"]), (&json!(70), &json!({"data": "v2"})));
+}

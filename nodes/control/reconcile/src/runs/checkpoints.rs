@@ -178,7 +178,9 @@ impl RunCheckpoints {
                 metrics: BTreeMap::new(),
                 diverged: false,
             };
-            found.push((view, mark.written / 1_000_000 + FILE_CLOCK_LAG_MS));
+            // A program may log the step of a save between writing and declaring it.
+            let completed = mark.written.max(mark.declared.unwrap_or(0));
+            found.push((view, completed / 1_000_000 + FILE_CLOCK_LAG_MS));
         }
         let slot = run.find_logging_slot(element);
         let workspace = run.workspace.clone();

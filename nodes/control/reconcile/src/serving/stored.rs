@@ -76,6 +76,13 @@ pub struct DeploymentVersion {
     pub pinned: PinnedInstance,
 }
 
+impl DeploymentVersion {
+    /// Returns the registered model as `NAME:VERSION`, if the version has one.
+    pub fn model(&self) -> Option<String> {
+        self.pinned.job.pins.models.get("model").map(ToString::to_string)
+    }
+}
+
 /// The current instances of a deployment, and the successes and failures of earlier ones.
 #[derive(Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]

@@ -3,7 +3,7 @@
 use crate::output::note;
 use serde_json::Value;
 use std::collections::{BTreeMap, BTreeSet};
-use tidegate_api::MODEL_PROPERTY;
+use tidegate_api::extract_deployment_settings;
 use tidegate_client::{Client, ClientError};
 use tidegate_store::ContentAddress;
 use tidegate_types::asset::{AssetKind, LATEST};
@@ -18,21 +18,10 @@ pub(super) fn fetch_definition(client: &Client, endpoint: &str, name: &str) -> R
         .unwrap_or_default())
 }
 
-/// Returns the keys of a stored definition, with the model's pinned version in place of an alias.
-pub(super) fn extract_settings(definition: &Value) -> Value {
-    let mut keys = definition.clone();
-    let pinned = keys.as_object_mut().and_then(|keys| keys.shift_remove("pinned")).unwrap_or_default();
-    if let Some(model) = pinned["job"]["properties"][format!("{MODEL_PROPERTY}model")].as_str() {
-        let place = if keys["model"].is_object() { &mut keys["model"]["path"] } else { &mut keys["model"] };
-        *place = format!("azureml:{model}").into();
-    }
-    keys
-}
-
 /// Returns each setting of `definition` by its dotted key, as `--set` takes it.
 fn flat_settings(definition: &Value) -> BTreeMap<String, String> {
     let mut flat = BTreeMap::new();
-    let mut open = vec![(String::new(), extract_settings(definition))];
+    let mut open = vec![(String::new(), extract_deployment_settings(definition))];
     while let Some((path, value)) = open.pop() {
         let key = path.trim_start_matches('.').to_owned();
         match value {

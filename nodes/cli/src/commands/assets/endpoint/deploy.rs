@@ -90,6 +90,9 @@ pub(crate) struct DeployArgs {
     /// Stop each old instance before starting its replacement, for example to free the only GPU; requests wait meanwhile
     #[arg(long)]
     in_place: bool,
+    /// Leave the split of the traffic as it is, so that a further deployment starts without requests
+    #[arg(long)]
+    keep_traffic: bool,
     /// Do not create and print a new API key
     #[arg(long)]
     no_key: bool,
@@ -173,7 +176,8 @@ impl DeployArgs {
         for warning in ready.deployments.iter().flat_map(|deployment| &deployment.warnings) {
             note(format_args!("warning: {warning}"));
         }
-        let endpoint = give_all_traffic(client, &name, &self.deployment)?;
+        let endpoint =
+            if self.keep_traffic { ready } else { give_all_traffic(client, &name, &self.deployment)? };
         if let Some(known) = &known {
             self.print_rollback_hint(known, &endpoint, can_roll_back);
         }

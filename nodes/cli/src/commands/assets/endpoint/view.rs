@@ -3,7 +3,7 @@
 use crate::error::CliError;
 use crate::output::OutputFormat;
 use crate::table::{between, pairs, table};
-use tidegate_api::{DeploymentStatus, EndpointStatus};
+use tidegate_api::{DeploymentState, DeploymentStatus, EndpointStatus};
 use tidegate_client::Client;
 
 pub(super) fn list(all: &[EndpointStatus]) -> String {
@@ -36,9 +36,21 @@ fn row(endpoint: &EndpointStatus, deployment: &DeploymentStatus) -> [String; 8] 
         format!("{}%{}", endpoint.traffic.get(&deployment.name).unwrap_or(&0), mirror.unwrap_or_default()),
         deployment.instances.iter().filter(|instance| instance.state == "Ready").count().to_string(),
         if min == max { min.to_string() } else { format!("{min}-{max}") },
-        deployment.model.clone().unwrap_or_default(),
+        format_model(deployment),
         endpoint.owner.clone(),
     ]
+}
+
+/// Formats the model that answers, and the one that is meant to replace it.
+fn format_model(deployment: &DeploymentStatus) -> String {
+    let model = deployment.model.clone().unwrap_or_default();
+    match &deployment.pending_model {
+        None => model,
+        Some(pending) if deployment.state == DeploymentState::Failed => {
+            format!("{model} ({pending} has failed)")
+        }
+        Some(pending) => format!("{model} ({pending} is starting)"),
+    }
 }
 
 pub(super) fn deployment(endpoint: &EndpointStatus, name: &str) -> String {

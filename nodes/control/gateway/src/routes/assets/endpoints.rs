@@ -2,6 +2,7 @@
 //! waits for open requests.
 
 pub(crate) mod apply;
+pub(crate) mod change;
 pub(crate) mod example;
 pub(crate) mod rollback;
 pub(crate) mod series;
@@ -20,7 +21,7 @@ use data_encoding::HEXLOWER;
 use serde_json::json;
 use tidegate_api::{EndpointKey, EndpointStatus, TrafficChange};
 use tidegate_reconcile::assets::command;
-use tidegate_reconcile::serving::stored::{DELETED, KEY};
+use tidegate_reconcile::serving::stored::{DELETED, KEY, MIRROR, StoredEndpoint};
 use tidegate_scheduler::Refusal;
 use tidegate_scheduler::access::principal;
 use tidegate_scheduler::asset::KEY_HOLDERS;
@@ -50,7 +51,18 @@ pub(crate) async fn set_traffic(
     let labels = build_traffic_labels(&spec, &table, Some(&endpoint), false)?;
     app.execute(&caller, key, command(endpoint.key.clone(), AssetChange::Label { version: None, labels }))
         .await?;
+    if let Some(change) = drop_needless_mirror(&spec, &endpoint) {
+        app.execute(&caller, key.part(1), command(endpoint.key.clone(), change)).await?;
+    }
     status::respond_with_status(&app, &scope, &name).await
+}
+
+/// Returns the change that ends the mirroring to a deployment which gets all traffic, and so would get no copy.
+fn drop_needless_mirror(wanted: &EndpointSpec, endpoint: &StoredEndpoint) -> Option<AssetChange> {
+    let traffic = wanted.traffic.as_ref().filter(|_| wanted.mirror_traffic.is_none())?;
+    let mut mirror = endpoint.mirror.clone();
+    mirror.retain(|name, _| traffic.get(name) != Some(&100));
+    (mirror != endpoint.mirror).then(|| label(MIRROR, Some(json!(mirror).to_string())))
 }
 
 /// Creates a key for an endpoint. The key is returned only once, and earlier keys remain valid. It is revoked when you

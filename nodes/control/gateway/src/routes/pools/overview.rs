@@ -62,6 +62,7 @@ pub(crate) async fn list_holders(app: web::Data<App>, scope: web::Query<Workspac
         for (_, node) in state.nodes() {
             let Some((item, pool)) = pools.get_mut(&node.pool).zip(state.pool(node.pool)) else { continue };
             item.vcpu += u64::from(node.capacity(pool).vcpu);
+            item.gpus += f64::from(node.capacity(pool).gpu_milli) / 1000.0;
             for attempt in node.attempts.iter().filter_map(|fence| state.attempt(*fence)) {
                 let (vcpu, gpu_milli) =
                     taken.entry(node.pool).or_default().entry(attempt.slot.run).or_default();
@@ -92,6 +93,7 @@ fn pools(core: &Core, only: Option<&str>) -> BTreeMap<PoolId, PoolHolders> {
             tier: pool.tier.to_string(),
             team: pool.team.clone(),
             vcpu: 0,
+            gpus: 0.0,
             queued_elements: core.index().queue(id).map_or(0, |queue| queue.waiting()),
             holders: Vec::new(),
         };

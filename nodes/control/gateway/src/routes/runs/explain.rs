@@ -13,6 +13,7 @@ use serde_json::json;
 use tidegate_api::{AdviceView, EstimateView, Explanation, PositionView, Reason, RunState, SuggestionView};
 use tidegate_reconcile::trees;
 use tidegate_reconcile::trees::explain::{TreeExplanation, UnknownName};
+use tidegate_scheduler::action::UserAction;
 use tidegate_scheduler::forecast::{self, Advice, Audience, Blocker, Change, Fork, IndexedFork, Suggestion};
 use tidegate_scheduler::ids::RunId;
 use tidegate_scheduler::resources::Need;
@@ -92,7 +93,11 @@ pub(crate) async fn explain(
         notes.extend((!advice.reasons.iter().any(is_by_calendar)).then(|| PLAIN_SHARE.to_owned()));
         advice.suggestions.retain(|suggestion| !suggestion.changes.iter().any(only_overbooks));
     }
-    let advice = view(&advice, &Audience::new(&cluster, caller.user(), &scope.name(), cluster.owner(id)));
+    let workspace = scope.name();
+    let audience = Audience::new(&cluster, caller.user(), &workspace, cluster.owner(id));
+    let advice = view_with_actions(&advice, &audience, &|change| {
+        cluster.run(id).map(|run| change.actions(&cluster, run, true)).unwrap_or_default()
+    });
     Ok(HttpResponse::Ok().json(Explanation { name, state, summary, held_up_by, notes, advice }))
 }
 
@@ -124,6 +129,14 @@ pub(crate) fn forecast_fork(core: &Core) -> Fork {
 }
 
 pub(crate) fn view(advice: &Advice, audience: &Audience<'_>) -> AdviceView {
+    view_with_actions(advice, audience, &|_| Vec::new())
+}
+
+fn view_with_actions(
+    advice: &Advice,
+    audience: &Audience<'_>,
+    list_actions: &dyn Fn(&Change) -> Vec<UserAction>,
+) -> AdviceView {
     let reason = |blocked: &Blocker| Reason {
         text: audience.describe(blocked),
         hint: audience.adapt_hint(blocked).map(|hint| hint.text),
@@ -138,6 +151,7 @@ pub(crate) fn view(advice: &Advice, audience: &Audience<'_>) -> AdviceView {
         stops: suggestion.stops.clone(),
         delays: suggestion.delays.clone(),
         changes: suggestion.changes.iter().map(|change| json!(change)).collect(),
+        actions: suggestion.changes.iter().flat_map(list_actions).map(|action| json!(action)).collect(),
     };
     let range = advice.range.as_ref();
     AdviceView {

@@ -32,11 +32,12 @@ pub(crate) async fn count_runs(
 ) -> ApiResult {
     let wanted = query.parse_states()?;
     let selected = SelectedRuns::find(&app, &caller, &query).await?;
+    let watermark = selected.state().runs().iter().next_back().map_or(0, |(id, _)| id.0);
     let by_state = run_blocking(move || ApiResult::Ok(selected.counts())).await?;
     let in_total = by_state.iter().filter(|(state, _)| wanted.is_empty() || wanted.contains(state));
     let total = in_total.map(|(_, count)| count).sum();
     let states = by_state.into_iter().map(|(state, count)| (state.to_string(), count)).collect();
-    Ok(HttpResponse::Ok().json(RunCounts { total, states }))
+    Ok(HttpResponse::Ok().json(RunCounts { total, states, watermark }))
 }
 
 /// Cancels runs of one workspace: those with the given names, or all that match the filter.
@@ -120,7 +121,7 @@ async fn resolve_selectors(
     let workspace = WorkspaceQuery { workspace: query.workspace.clone() }.name();
     let selector = |run: &str| RunSelector::new(workspace.clone(), run.to_owned());
     match (&chosen.names, chosen.expected) {
-        (Some(names), None) if query.is_empty() => {
+        (Some(names), None) if query.is_empty() && chosen.watermark.is_none() => {
             check_number(names.len(), "names")?;
             Ok(names.iter().map(|name| selector(name)).enumerate().collect())
         }
@@ -129,11 +130,12 @@ async fn resolve_selectors(
             let wanted = query.parse_states()?;
             let selected = SelectedRuns::find(app, caller, &query).await?;
             let state = selected.state().fork();
-            let runs: Vec<_> =
+            let mut runs: Vec<(RunId, _)> =
                 run_blocking(move || ApiResult::Ok(selected.in_states(&wanted).collect())).await?;
-            if runs.len() as u64 != expected {
-                let detail =
-                    format!("{} runs fit the filter now, not {expected}; nothing was changed", runs.len());
+            runs.retain(|(id, _)| chosen.watermark.is_none_or(|last| id.0 <= last));
+            let found = runs.len() as u64;
+            if found > expected || (found < expected && chosen.watermark.is_none()) {
+                let detail = format!("{found} runs fit the filter now, not {expected}; nothing was changed");
                 return Err(
                     ApiError::new(409, "other-count", "The filter finds other runs", detail).at("expected")
                 );
@@ -172,7 +174,8 @@ async fn change_each(
             }
             Err(problem) => {
                 let name = element.map_or_else(|| run.clone(), |element| format!("{run}[{element}]"));
-                touched.refused.push(RefusedRun { name, detail: problem.0.detail });
+                let kind = problem.0.kind.to_string();
+                touched.refused.push(RefusedRun { name, kind, detail: problem.0.detail });
             }
         }
     }

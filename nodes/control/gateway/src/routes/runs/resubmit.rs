@@ -7,7 +7,7 @@ use crate::app::{App, run_blocking};
 use crate::caller::Caller;
 use crate::idempotency_key::IdempotencyKey;
 use crate::named_fields::JsonBody;
-use crate::problem::{ApiError, ApiResult, bad_request, bad_spec};
+use crate::problem::{ApiResult, bad_change};
 use crate::routes::parameters::WorkspaceQuery;
 use actix_web::{HttpResponse, get, post, web};
 use serde_json::{Value, json};
@@ -76,7 +76,8 @@ pub(crate) async fn dry_run(
 async fn apply_changes(copy: JobCopy, wanted: ResubmitRequest) -> ApiResult<SubmitRequest> {
     let ResubmitRequest { name, changes } = wanted;
     let JobCopy { job, count, .. } = copy;
-    let job = run_blocking(move || with_changes(job, &changes).map_err(wrong_change)).await?;
+    let job =
+        run_blocking(move || with_changes(job, &changes).map_err(|error| bad_change("job.", error))).await?;
     let count = count.filter(|_| job["tidegate"]["array"].is_null());
     Ok(SubmitRequest { name, job, count, experiment: None, workspace: None })
 }
@@ -88,15 +89,6 @@ fn with_changes(mut job: Value, changes: &[String]) -> Result<Value, JobChangeEr
     }
     let changed = CommandJob::from_json(&job).map_err(JobChangeError::Job)?.with_changes(changes)?;
     Ok(json!(changed))
-}
-
-fn wrong_change(error: JobChangeError) -> ApiError {
-    match error {
-        JobChangeError::Job(error) => bad_spec("job.", &[error]),
-        JobChangeError::Key { .. } | JobChangeError::Unused { .. } => {
-            bad_request(error.to_string()).at("changes")
-        }
-    }
 }
 
 async fn copy_job(app: &App, caller: &Caller, scope: &WorkspaceQuery, name: &str) -> ApiResult<JobCopy> {

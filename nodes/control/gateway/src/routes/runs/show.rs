@@ -22,8 +22,10 @@ use tidegate_reconcile::runs::{costs, divergence, sessions};
 use tidegate_reconcile::trees;
 use tidegate_scheduler::Core;
 use tidegate_scheduler::access::principal;
+use tidegate_scheduler::event::requeue_reason;
 use tidegate_scheduler::ids::{NodeId, RunId, Slot};
 use tidegate_scheduler::job::FOR_EVER;
+use tidegate_scheduler::message::StopCause;
 use tidegate_scheduler::time::{Millis, WallMicros};
 use tidegate_spec::{CommandJob, PipelinePlan, is_sealed};
 use tidegate_store::{ContentAddress, RunRow};
@@ -168,8 +170,9 @@ async fn add_interruptions(
     details: &mut RunDetails,
 ) -> ApiResult<()> {
     let interruptions = live_view::load_interruptions(app, slot).await?;
-    details.evictions = interruptions.evictions;
-    details.preemptions = interruptions.preemptions;
+    // The state forgets these counts when the element ends, and history has them only from the end of each attempt.
+    details.evictions = interruptions.evictions.max(count_stops(&details.attempts, StopCause::Evicted));
+    details.preemptions = interruptions.preemptions.max(count_stops(&details.attempts, StopCause::Preempted));
     details.unconfirmed_yields = interruptions.unconfirmed_yields;
     details.checkpointed_at = interruptions.saved.and_then(|ago| Timestamp::ago(ago.0));
     // A session makes no saves, so the state does not know when it last stored its files.
@@ -177,6 +180,12 @@ async fn add_interruptions(
         details.checkpointed_at = sessions::find_last_copy(app, slot).await?.and_then(Timestamp::of);
     }
     Ok(())
+}
+
+fn count_stops(attempts: &[AttemptView], cause: StopCause) -> u16 {
+    let results = attempts.iter().filter_map(|attempt| attempt.result.as_deref());
+    let count = results.filter(|result| requeue_reason::cause(result) == Some(cause)).count();
+    count.try_into().unwrap_or(u16::MAX)
 }
 
 /// Adds the reason to each attempt that was told to stop, unless it has completed nevertheless.

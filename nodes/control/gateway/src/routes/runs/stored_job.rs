@@ -8,17 +8,33 @@ use serde_json::{Value, json};
 use tidegate_reconcile::runs::restored_job::restore_command;
 use tidegate_reconcile::stored_job::StoredJob;
 use tidegate_scheduler::Refusal;
-use tidegate_spec::{ArrayElements, PipelineDocument};
+use tidegate_spec::{ArrayElements, CommandJob, PipelineDocument, ScheduledRun};
 
 /// Loads the job of a run, to be submitted once more.
 pub(super) async fn load_for_resubmission(app: &App, workspace: String, name: &str) -> ApiResult<StoredJob> {
     let run = live_view::run(app, workspace, name.to_owned()).await?;
     let (_, body) = history_view::run(app, run.id).await?;
-    Ok(if run.settings.tree.has_steps {
-        StoredJob::new(restore_pipeline(app, &run, &body).await?, &run.owner)
+    let (mut job, count) = if run.settings.tree.has_steps {
+        (restore_pipeline(app, &run, &body).await?, None)
     } else {
-        StoredJob::new(json!(restore_command(&run, &body)?), &run.owner).with_count(count_elements(&run))
-    })
+        let mut job = restore_command(&run, &body)?;
+        restore_priority(&run, &mut job);
+        (json!(job), count_elements(&run))
+    };
+    // The copy is a run of its user, and not one of the schedule's.
+    if let Some(tags) = job.get_mut("tags").and_then(Value::as_object_mut) {
+        tags.shift_remove(ScheduledRun::TAG);
+    }
+    Ok(StoredJob::new(job, &run.owner).with_count(count))
+}
+
+/// Gives `job` the priority that was set after its submission. One that may come from a parent or a pool is left out,
+/// because the copy may get another.
+fn restore_priority(run: &LiveRun, job: &mut CommandJob) {
+    let is_own = job.states_priority() || (run.parent.is_none() && run.rules.is_empty());
+    if is_own && run.priority != job.priority() {
+        job.tidegate.priority = Some(run.priority);
+    }
 }
 
 /// Loads the job of a run as a template for other jobs, without the runs that it waited for.

@@ -1,7 +1,6 @@
 //! Applies the options of `tidegate deploy` on top of the deployment's previous keys.
 
 use super::DeployArgs;
-use crate::commands::assets::endpoint::changes::extract_settings;
 use crate::commands::submit::{
     command_line, is_shell_line, named_environment, parse_variable, set_all, variable_as_text,
 };
@@ -10,6 +9,7 @@ use crate::error::CliError;
 use crate::output::note;
 use serde_json::{Value, json};
 use std::path::Path;
+use tidegate_api::extract_deployment_settings;
 use tidegate_os::env_vars::TIDEGATE_PORT;
 use tidegate_spec::changes;
 
@@ -64,7 +64,7 @@ impl DeployArgs {
     ) -> Result<Value, CliError> {
         let first =
             || json!({"scale_settings": {"min_instances": 0, "max_instances": 1}, "resources": {"cpus": 1}});
-        let mut keys = before.map_or_else(first, extract_settings);
+        let mut keys = before.map_or_else(first, extract_deployment_settings);
         if let Some(script) = &self.script {
             use_script(&mut keys, script)?;
         } else if let Some(line) = command {

@@ -7,9 +7,11 @@ use crate::serving::proxy::SERVED_PATH;
 use actix_web::{HttpResponse, get, web};
 use std::collections::BTreeMap;
 use std::sync::atomic::Ordering;
-use tidegate_api::{BlockageSubject, DeploymentState, DeploymentStatus, EndpointStatus, InstanceView, Page};
+use tidegate_api::{
+    BlockageSubject, DeploymentState, DeploymentStatus, EndpointStatus, InstanceView, Page, RollbackTarget,
+};
 use tidegate_reconcile::serving::meters::{LATENCY_BOUNDS, RequestCounts, is_error};
-use tidegate_reconcile::serving::stored::StoredEndpoint;
+use tidegate_reconcile::serving::stored::{DeploymentVersion, StoredEndpoint};
 use tidegate_reconcile::serving::table::{RoutedDeployment, RoutedInstance, RoutingTable};
 use tidegate_scheduler::Refusal;
 use tidegate_scheduler::asset::{AssetKey, AssetKind};
@@ -92,16 +94,22 @@ fn deployment(app: &App, routed: &RoutedDeployment) -> DeploymentStatus {
                 phase => format!("{phase:?}"),
             },
             latest: instance.build == stored.latest().build,
+            model: stored.version_of(Some(instance.build)).and_then(DeploymentVersion::model),
             open_requests: instance.link.as_ref().map_or(0, |link| link.report().open),
         })
     };
     let serving = stored.serving();
+    let model = find_answering(routed).model();
     let mut warnings = app.controller.blockage_warnings(&BlockageSubject::asset(&stored.key));
     warnings.extend(shared_node_warning(routed));
     DeploymentStatus {
         name: stored.name.clone(),
         state: state(routed),
-        model: serving.pinned.job.pins.models.get("model").map(ToString::to_string),
+        pending_model: stored.latest().model().filter(|latest| Some(latest) != model.as_ref()),
+        model,
+        rollback: stored
+            .previous()
+            .map(|previous| RollbackTarget { version: previous.version.clone(), model: previous.model() }),
         min_instances: serving.spec.scale.min,
         max_instances: serving.spec.scale.max,
         instances: routed.instances.iter().filter_map(instance).collect(),
@@ -114,6 +122,15 @@ fn deployment(app: &App, routed: &RoutedDeployment) -> DeploymentStatus {
         waiting: routed.meter.waiting.load(Ordering::Relaxed),
         warnings,
     }
+}
+
+/// Returns the newest version that has a ready instance, or else the one that the next request would start.
+fn find_answering(routed: &RoutedDeployment) -> &DeploymentVersion {
+    let is_ready = |version: &&DeploymentVersion| {
+        let mut own = routed.instances.iter().filter(|instance| instance.build == version.build);
+        own.any(|instance| instance.phase() == Some(InstancePhase::Ready))
+    };
+    routed.stored.versions.iter().find(is_ready).unwrap_or_else(|| routed.stored.serving())
 }
 
 /// Returns a warning if all instances of `deployment` share one node although its minimum is several instances, which
