@@ -13,11 +13,11 @@ test("the built files are those of the source", () => {
   }
 });
 
-test("scripts and styles have at most 60 kB with gzip, all pages 175 kB, and the terminal 100 kB", () => {
+test("scripts and styles have at most 60 kB with gzip, all pages 185 kB, and the terminal 100 kB", () => {
   const size = (names: string[]) => names.reduce((sum, name) => sum + gzipSync(readFileSync(`dist/${name}`)).length, 0);
   assert.ok(size(["portal.js", "chunk.js", "portal.css"]) <= 60_000, "move a page to web/pages/later.ts");
   const terminal = size(["terminal.html", "terminal.js", "terminal.css"]);
-  assert.ok(terminal <= 100_000 && size(readdirSync("dist")) - terminal <= 175_000);
+  assert.ok(terminal <= 100_000 && size(readdirSync("dist")) - terminal <= 185_000);
 });
 
 test("no source turns a text into markup", () => {

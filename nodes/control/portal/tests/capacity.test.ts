@@ -1,32 +1,13 @@
 // Tests the cluster pages: quota usage, cost, interruptions and the capacity planner.
 import assert from "node:assert/strict";
-import { mkdtemp, readFile, rm, writeFile } from "node:fs/promises";
-import { tmpdir } from "node:os";
-import { join } from "node:path";
+import { readFile } from "node:fs/promises";
 import { after, test } from "node:test";
 import { findViolations, openSignedIn, person, visit, waitUntilSettled } from "./browser";
-import { startCluster, until } from "./cluster";
+import { until } from "./cluster";
+import { startClusterWithProvider } from "./provider";
 
-/** A provider whose one VM is billed, at a dollar a second, and never boots. */
-const PROVIDER = `
-cd "$(dirname "$0")"; input=$(cat)
-case $1 in
-  sizes) echo '{"sizes": [{"name": "gold", "vcpu": 2, "memory_mib": 4096, "price": 3600}]}' ;;
-  create) echo "$input" | python3 -c 'import json, sys; vm = json.load(sys.stdin)
-print(json.dumps({"id": "vm", "state": "running", "owner": vm["owner"], "node": vm["node"]}))' > new; mv new vm; echo '{"id": "vm"}' ;;
-  list) echo "{\\"vms\\": [$(cat vm 2>/dev/null)]}" ;;
-  delete) rm -f vm; echo '{"gone": true}' ;;
-  *) echo '{"error": "unsupported", "message": ""}' ;;
-esac`;
-
-const folder = await mkdtemp(join(tmpdir(), "provider-"));
-await writeFile(join(folder, "provider.sh"), PROVIDER);
-await writeFile(
-  join(folder, "server.toml"),
-  `[providers.sky]\nkind = "command"\nprogram = ["/bin/sh", "${folder}/provider.sh"]\npoll = 0.25\n`,
-);
-const cluster = await startCluster("--config", join(folder, "server.toml"));
-after(() => cluster.stop().finally(() => rm(folder, { recursive: true })));
+const cluster = await startClusterWithProvider();
+after(cluster.stop);
 
 await cluster.sh(`
   pool() { echo "{type: amlcompute, name: $1, size: $2, $3}" > pool.yml; tidegate pool apply pool.yml; }

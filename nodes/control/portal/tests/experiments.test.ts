@@ -199,7 +199,9 @@ test("a change of all matching runs reports a refusal that is on another page", 
     runs: Array.from({ length: 101 }, (_, index) => ({ name: `queued-${index}`, job })),
   });
   const page = await openSignedIn(cluster, "/runs?pool=empty");
-  await page.route(/runs:cancel/, (route) => route.fulfill({ json: { refused: [{ name: "queued-0", detail: "not yours" }] } }));
+  await page.route(/runs:cancel/, (route) =>
+    route.fulfill({ json: { runs: 0, refused: [{ name: "queued-0", detail: "not yours" }] } }),
+  );
   await page.getByLabel("Select all on this page").check();
   for (const name of ["Select all 101 matching", "Cancel", "Cancel 101 runs"])
     await page.getByRole("button", { name, exact: true }).click();

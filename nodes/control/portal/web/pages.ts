@@ -35,6 +35,7 @@ export const PAGES: Entry[] = [
   { path: "/schedules", view: lazyView("Schedules"), nav: { title: "Schedules", group: "Work", icon: "wait", key: "s" } },
   { path: "/schedules/:name", view: lazyView("Schedule") },
   // Assets
+  { path: "/home", view: lazyView("Home"), nav: { title: "Your home", group: "Assets", icon: "folder" } },
   { path: "/data", view: lazyView("Data"), nav: { title: "Data", group: "Assets", icon: "data", key: "d" } },
   { path: "/data/:name", view: lazyView("DataAsset") },
   { path: "/datastores/:name", view: lazyView("Datastore") },

@@ -10,6 +10,7 @@ import { address, go, link, match, setParams, withQuery, workspace } from "./rou
 import { SignIn } from "./SignIn";
 import { may, readOnly, signOut, user } from "./session";
 import { createStoredSignal } from "./stored";
+import { isInAllWorkspaces } from "./workspaces";
 
 const theme = createStoredSignal("theme");
 theme.subscribe((name) => document.documentElement.setAttribute("data-theme", name));
@@ -129,10 +130,10 @@ function Navigation({ path }: { path: string }) {
       {(names.length > 1 || workspace.value) && (
         <select
           aria-label="Workspace"
-          value={workspace.value ?? ""}
+          value={isInAllWorkspaces.value ? "" : (workspace.value ?? "default")}
           onChange={(event) => go(withQuery(list, { workspace: event.currentTarget.value }))}
         >
-          {may("reader", "default") && <option value="">All workspaces</option>}
+          {user.value?.cluster && <option value="">All workspaces</option>}
           {names.map((name) => (
             <option key={name}>{name}</option>
           ))}

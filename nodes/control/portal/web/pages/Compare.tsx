@@ -3,6 +3,7 @@
 import {
   bytes,
   Card,
+  distinguish,
   duration,
   Empty,
   escapeInvisible,
@@ -154,7 +155,8 @@ function buildGroups(sides: Side[]): [title: string, rows: Row[]][] {
   ];
 }
 
-function Cell({ row: { title, values, format = figure }, at, base }: { row: Row; at: number; base: number }) {
+function Cell({ row: { title, values, format: ownFormat }, at, base }: { row: Row; at: number; base: number }) {
+  const format = ownFormat ?? distinguish(values.filter((value) => typeof value === "number"));
   const value = values[at];
   const baseline = values[base];
   if (value === undefined) return <span class="muted">none</span>;
@@ -172,7 +174,7 @@ function Cell({ row: { title, values, format = figure }, at, base }: { row: Row;
       {Number.isFinite(change) && format(value) !== format(Number(baseline)) && (
         <span class="tag">
           {sign}
-          {format(Math.abs(change))}
+          {(ownFormat ?? figure)(Math.abs(change))}
           {share >= 0.5 && share < 1000 && ` (${sign}${Math.round(share)} %)`}
         </span>
       )}

@@ -12,15 +12,18 @@ import {
   Facts,
   go,
   inWorkspace,
+  keyInWorkspace,
   link,
   linkWithParams,
   Notice,
+  nameWorkspaces,
   Page,
   type Paged,
   param,
   RunBadge,
   RunLink,
   reportFailure,
+  roleFor,
   route,
   type Schema,
   Search,
@@ -31,7 +34,9 @@ import {
   Tabs,
   Time,
   useGet,
+  useWorkspaceList,
   workspace,
+  workspaceColumn,
 } from "../parts";
 
 type Version = Schema<"DataView">;
@@ -51,7 +56,7 @@ const place = ({ definition = {} }: Store) =>
 export function Data() {
   const tab = param("tab") ?? "assets";
   return (
-    <Page title="Data" about={`What jobs of the workspace ${workspace.value ?? "default"} can read and write.`}>
+    <Page title="Data" about={`What jobs of ${nameWorkspaces()} can read and write.`}>
       <Tabs
         current={tab}
         tabs={[
@@ -65,7 +70,7 @@ export function Data() {
 }
 
 function Assets() {
-  const versions = useGet<Paged<Version>>("/data", scope());
+  const versions = useWorkspaceList<Version>("/data");
   const isWanted = (version: Version) =>
     version.latest && version.name.toLowerCase().includes(param("text")?.toLowerCase() ?? "");
   return (
@@ -79,19 +84,30 @@ function Assets() {
           </Card>
         ) : (
           <Card actions={<Search name="text" label="Search by name" />}>
-            <Table
-              label="Data assets"
-              rows={items.filter(isWanted)}
-              rowKey={(row) => row.name}
-              columns={[
-                { title: "Name", kind: "name", cell: (row) => <a href={link(route`/data/${row.name}`, scope())}>{row.name}</a> },
-                { title: "Latest", cell: (row) => row.version },
-                { title: "Type", minor: true, cell: (row) => row.definition?.type },
-                { title: "Size", kind: "number", cell: size },
-                { title: "Added", cell: (row) => <Time at={row.added_at} /> },
-                { title: "Source", kind: "text", minor: true, cell: source },
-              ]}
-            />
+            {!items.some(isWanted) ? (
+              <Empty title="No data assets match">
+                <a href={link("/data")}>Clear the search</a>
+              </Empty>
+            ) : (
+              <Table
+                label="Data assets"
+                rows={items.filter(isWanted)}
+                rowKey={keyInWorkspace}
+                columns={[
+                  {
+                    title: "Name",
+                    kind: "name",
+                    cell: (row) => <a href={link(route`/data/${row.name}`, { workspace: row.workspace })}>{row.name}</a>,
+                  },
+                  workspaceColumn(items),
+                  { title: "Latest", cell: (row) => row.version },
+                  { title: "Type", minor: true, cell: (row) => row.definition?.type },
+                  { title: "Size", kind: "number", cell: size },
+                  { title: "Added", cell: (row) => <Time at={row.added_at} /> },
+                  { title: "Source", kind: "text", minor: true, cell: source },
+                ]}
+              />
+            )}
           </Card>
         )
       }
@@ -100,7 +116,7 @@ function Assets() {
 }
 
 function Datastores() {
-  const stores = useGet<Paged<Store>>("/datastores", scope());
+  const stores = useWorkspaceList<Store>("/datastores");
   return (
     <Show of={stores}>
       {({ items }) => (
@@ -108,13 +124,14 @@ function Datastores() {
           <Table
             label="Datastores"
             rows={items}
-            rowKey={(row) => row.name}
+            rowKey={keyInWorkspace}
             columns={[
               {
                 title: "Name",
                 kind: "name",
-                cell: (row) => <a href={link(route`/datastores/${row.name}`, scope())}>{row.name}</a>,
+                cell: (row) => <a href={link(route`/datastores/${row.name}`, { workspace: row.workspace })}>{row.name}</a>,
               },
+              workspaceColumn(items),
               { title: "Type", cell: (row) => String(row.definition?.type ?? "") },
               { title: "Location", kind: "text", cell: place },
             ]}
@@ -203,6 +220,7 @@ function OneVersion({ of, isOnly }: { of: Version; isOnly: boolean }) {
       label="Delete"
       title={`Delete ${label}`}
       look="danger"
+      needs={roleFor({ owner: of.author ?? undefined })}
       commands={[command("data", "delete", label, ...inWorkspace(workspace.value))]}
       run={remove}
     >

@@ -3,21 +3,20 @@ import {
   Action,
   Badge,
   Card,
-  Command,
   command,
   count,
   Empty,
   escapeInvisible,
-  Facts,
   figure,
   formatState,
   go,
   inWorkspace,
+  keyInWorkspace,
   link,
   ModelLink,
   Notice,
+  nameWorkspaces,
   Page,
-  type Paged,
   RunLink,
   roleFor,
   route,
@@ -25,15 +24,18 @@ import {
   Sentence,
   Show,
   send,
-  shellQuote,
   Table,
   Time,
   type Tone,
   useGet,
+  useWorkspaceList,
   Warnings,
   workspace,
+  workspaceColumn,
 } from "../parts";
-import { TestRequest, useExampleBody } from "./serving/TestRequest";
+import { Access } from "./serving/Access";
+import { AddDeployment, DeploymentActions, SplitTraffic } from "./serving/Rollout";
+import { TestRequest } from "./serving/TestRequest";
 import { Traffic } from "./serving/Traffic";
 
 type Status = Schema<"EndpointStatus">;
@@ -60,9 +62,9 @@ const countReady = (deployments: Deployment[]) =>
 const collectWarnings = (endpoint: Status) => [endpoint, ...endpoint.deployments].flatMap(({ warnings = [] }) => warnings);
 
 export function Endpoints() {
-  const list = useGet<Paged<Status>>("/endpoints:status", { workspace: workspace.value }, FRESH);
+  const list = useWorkspaceList<Status>("/endpoints:status", {}, FRESH);
   return (
-    <Page title="Endpoints" about={`Models that answer requests in the workspace ${workspace.value ?? "default"}`}>
+    <Page title="Endpoints" about={`Models that answer requests in ${nameWorkspaces()}`}>
       <Warnings texts={list.data?.items.flatMap(collectWarnings)} />
       <Show of={list}>
         {({ items }) => (
@@ -75,7 +77,7 @@ export function Endpoints() {
               <Table
                 label="Endpoints"
                 rows={items}
-                rowKey={(endpoint) => endpoint.name}
+                rowKey={keyInWorkspace}
                 columns={[
                   {
                     title: "Name",
@@ -83,6 +85,7 @@ export function Endpoints() {
                       <a href={link(route`/endpoints/${endpoint.name}`, { workspace: endpoint.workspace })}>{endpoint.name}</a>
                     ),
                   },
+                  workspaceColumn(items),
                   {
                     title: "Deployments",
                     cell: (endpoint) => (
@@ -114,10 +117,11 @@ export function Endpoint({ name }: { name: string }) {
           <>
             <Warnings texts={collectWarnings(endpoint)} />
             {endpoint.deployments.map(
-              ({ name, failure, state }) =>
+              ({ name, failure, state, pending_model }) =>
                 failure && (
                   <Notice key={name} tone={state === "Failed" ? "bad" : "warn"}>
-                    {name}, <Time at={failure.at} />: <Sentence text={failure.reason} />{" "}
+                    {name}
+                    {pending_model && ` with ${pending_model}`}, <Time at={failure.at} />: <Sentence text={failure.reason} />{" "}
                     {failure.run && <RunLink name={failure.run} workspace={endpoint.workspace} />}
                   </Notice>
                 ),
@@ -158,52 +162,30 @@ function DeleteEndpoint({ endpoint }: { endpoint: Status }) {
   );
 }
 
-const MAX_INLINE_BODY = 1000;
-
-function Access({ endpoint }: { endpoint: Status }) {
-  const example = useExampleBody(endpoint)?.replace(/\n\s*/g, " ");
-  const isInline = !!example && example.length <= MAX_INLINE_BODY;
-  const body = isInline ? `--data-raw ${shellQuote(example)}` : "--data @request.json";
-  const create = command("endpoint", "key", endpoint.name, ...inWorkspace(endpoint.workspace));
-  const keys = endpoint.keys.join(", ") || <Sentence text={`None; \`${create}\` creates one`} />;
+/** The model that answers, and the one that is meant to replace it. */
+function ServedModel({ deployment: { model, pending_model, state } }: { deployment: Deployment }) {
   return (
-    <Card title="Access">
-      <Command
-        text={`curl ${location.origin}${endpoint.scoring_path} -H "Authorization: Bearer $KEY" -H 'Content-Type: application/json' ${body}`}
-      />
-      {!isInline && <small>Save the body of your request as request.json first.</small>}
-      <Facts
-        items={[
-          ["Owner", endpoint.owner],
-          ["Keys", endpoint.takes_keys ? keys : "Only the tokens of users"],
-        ]}
-      />
-    </Card>
+    <>
+      {model && <ModelLink id={model} />}
+      {pending_model && (
+        <div class="muted">
+          <ModelLink id={pending_model} /> {state === "Failed" ? "has failed" : "is starting"}
+        </div>
+      )}
+    </>
   );
 }
 
 function Deployments({ endpoint }: { endpoint: Status }) {
   const mirrored = (name: string) => (endpoint.mirror_traffic[name] ? `, ${endpoint.mirror_traffic[name]}% mirrored` : "");
-  const giveAll = ({ name }: Deployment) =>
-    endpoint.traffic[name] !== 100 && (
-      <Action
-        label="Route all traffic"
-        needs={roleFor(endpoint)}
-        title={`Send all requests to ${name}`}
-        workspace={endpoint.workspace}
-        commands={[command("endpoint", "traffic", endpoint.name, `${name}=100`, ...inWorkspace(endpoint.workspace))]}
-        run={() =>
-          send(
-            "POST",
-            route`/endpoints/${endpoint.name}/traffic`,
-            { traffic: { [name]: 100 } },
-            { workspace: endpoint.workspace },
-          )
-        }
-      />
-    );
+  const actions = endpoint.deployments.length > 0 && (
+    <>
+      {endpoint.deployments.length > 1 && <SplitTraffic endpoint={endpoint} />}
+      <AddDeployment endpoint={endpoint} />
+    </>
+  );
   return (
-    <Card title="Deployments">
+    <Card title="Deployments" actions={actions}>
       <Table
         label="Deployments"
         rows={endpoint.deployments}
@@ -212,7 +194,7 @@ function Deployments({ endpoint }: { endpoint: Status }) {
           { title: "Name", cell: (deployment) => deployment.name },
           { title: "State", cell: (deployment) => <State of={deployment.state} /> },
           { title: "Traffic", cell: (deployment) => `${endpoint.traffic[deployment.name] ?? 0}%${mirrored(deployment.name)}` },
-          { title: "Model", cell: (deployment) => deployment.model && <ModelLink id={deployment.model} /> },
+          { title: "Model", cell: (deployment) => <ServedModel deployment={deployment} /> },
           {
             title: "Instances",
             minor: true,
@@ -226,7 +208,10 @@ function Deployments({ endpoint }: { endpoint: Status }) {
             minor: true,
             cell: (deployment) => (deployment.requests ? `${figure(deployment.mean_latency_micros / 1000)} ms` : ""),
           },
-          endpoint.deployments.some(({ name }) => endpoint.traffic[name] !== 100) && { title: "Action", cell: giveAll },
+          endpoint.deployments.some(({ name, rollback }) => rollback || endpoint.traffic[name] !== 100) && {
+            title: "Actions",
+            cell: (deployment) => <DeploymentActions endpoint={endpoint} deployment={deployment} />,
+          },
         ]}
       />
     </Card>
@@ -247,7 +232,11 @@ function Instances({ endpoint }: { endpoint: Status }) {
           columns={[
             { title: "Run", cell: (instance) => <RunLink name={instance.run} workspace={endpoint.workspace} /> },
             { title: "State", cell: (instance) => <State of={instance.state} /> },
-            { title: "Version", minor: true, cell: (instance) => (instance.latest ? "Latest" : "Earlier") },
+            {
+              title: "Version",
+              minor: true,
+              cell: ({ latest, model }) => [latest ? "Latest" : "Earlier", model].filter(Boolean).join(", "),
+            },
             { title: "Open requests", minor: true, cell: (instance) => String(instance.open_requests) },
           ]}
         />

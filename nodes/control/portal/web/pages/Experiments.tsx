@@ -4,9 +4,12 @@ import {
   count,
   Empty,
   escapeInvisible,
+  type InWorkspace,
+  isInAllWorkspaces,
+  keyInWorkspace,
   link,
+  nameWorkspaces,
   Page,
-  type Paged,
   Pager,
   param,
   Redirect,
@@ -16,19 +19,19 @@ import {
   Show,
   Table,
   Time,
-  useGet,
-  workspace,
+  useWorkspaceList,
+  workspaceColumn,
 } from "../parts";
 import { Results } from "./experiment/Results";
 
-type ExperimentRow = Schema<"ExperimentView">;
+type ExperimentRow = InWorkspace<Schema<"ExperimentView">>;
 
-const experimentLink = ({ name }: ExperimentRow) => link(route`/experiments/${name}`);
+const experimentLink = ({ name, workspace }: ExperimentRow) => link(route`/experiments/${name}`, { workspace });
 
 /** Lists the experiments. MLflow's links have the parameter `id`, which redirects to that experiment. */
 export function Experiments() {
-  const query = { workspace: workspace.value, id: param("id"), text: param("text"), cursor: param("cursor") };
-  const experiments = useGet<Paged<ExperimentRow>>("/experiments", query, { live: 10 });
+  const query = { id: param("id"), text: param("text"), cursor: param("cursor") };
+  const experiments = useWorkspaceList<ExperimentRow>("/experiments", query, { live: 10 });
   const first = experiments.data?.items[0];
   if (query.id && first) return <Redirect to={experimentLink(first)} />;
   const allRuns = (
@@ -37,12 +40,12 @@ export function Experiments() {
     </a>
   );
   return (
-    <Page title="Experiments" about={`Jobs and MLflow runs in the workspace ${workspace.value ?? "default"}`} actions={allRuns}>
+    <Page title="Experiments" about={`Jobs and MLflow runs in ${nameWorkspaces()}`} actions={allRuns}>
       <div class="row filters">
         <Search name="text" label="Search by name" />
       </div>
       <Show of={experiments}>
-        {({ items, next_cursor }) => (
+        {({ items, more }) => (
           <>
             <Card>
               {items.length === 0 ? (
@@ -51,20 +54,31 @@ export function Experiments() {
                 <Table
                   label="Experiments"
                   rows={items}
-                  rowKey={({ name }) => name}
+                  rowKey={keyInWorkspace}
                   columns={[
                     {
                       title: "Experiment",
                       kind: "text",
                       cell: (row) => <a href={experimentLink(row)}>{escapeInvisible(row.name)}</a>,
                     },
+                    workspaceColumn(items),
                     { title: "Runs", kind: "number", cell: ({ runs }) => count(runs) },
                     { title: "Latest run", kind: "number", cell: (row) => <Time at={row.last_run_at} /> },
                   ]}
                 />
               )}
             </Card>
-            <Pager shown={items.length} next={next_cursor} />
+            {isInAllWorkspaces.value ? (
+              <div class="pager">
+                {more.map((next) => (
+                  <a key={next.workspace} class="button" href={link("/experiments", { ...next, text: query.text })}>
+                    Next page of {next.workspace}
+                  </a>
+                ))}
+              </div>
+            ) : (
+              <Pager shown={items.length} next={more[0]?.cursor} />
+            )}
           </>
         )}
       </Show>
@@ -74,7 +88,7 @@ export function Experiments() {
 
 function NoExperiments({ isFiltered }: { isFiltered: boolean }) {
   return isFiltered ? (
-    <Empty title="No such experiment in this workspace">
+    <Empty title={`No such experiment in ${nameWorkspaces()}`}>
       <a href={link("/experiments")}>View all experiments</a>
     </Empty>
   ) : (

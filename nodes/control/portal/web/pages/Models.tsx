@@ -2,8 +2,9 @@
 import type { ComponentChildren } from "preact";
 import { useState } from "preact/hooks";
 import {
-  Action,
+  ActionButton,
   Card,
+  Confirmation,
   command,
   Empty,
   Equivalent,
@@ -17,6 +18,7 @@ import {
   linkWithParams,
   ModelLink,
   Notice,
+  nameWorkspaces,
   Page,
   type Paged,
   param,
@@ -32,7 +34,9 @@ import {
   Time,
   toText,
   useGet,
+  useWorkspaceList,
   workspace,
+  workspaceColumn,
 } from "../parts";
 import { Files } from "./files/Files";
 import { runKey } from "./run/cells";
@@ -42,7 +46,6 @@ type Version = Schema<"ModelView">;
 
 const MAX_ROWS = 200;
 
-const useVersions = () => useGet<Paged<Version>>("/models", { workspace: workspace.value }, { live: 5 });
 const aliases = (versions: Version[]) => (
   <Tags
     tags={Object.fromEntries(
@@ -51,17 +54,17 @@ const aliases = (versions: Version[]) => (
   />
 );
 
-const useEndpoints = () =>
-  useGet<Paged<Schema<"EndpointStatus">>>("/endpoints:status", { workspace: workspace.value }, { live: 5 }).data?.items ?? [];
+const useEndpoints = () => useWorkspaceList<Schema<"EndpointStatus">>("/endpoints:status", {}, { live: 5 }).data?.items ?? [];
 
-/** Links to the endpoints that serve a wanted `NAME:VERSION`. */
-function endpointLinks(endpoints: Schema<"EndpointStatus">[], isWanted: (id: string) => boolean) {
-  const serving = endpoints.filter(({ deployments }) => deployments.some(({ model }) => model && isWanted(model)));
+/** Links to the endpoints of `workspace` that serve a wanted `NAME:VERSION`. */
+function endpointLinks(endpoints: Schema<"EndpointStatus">[], workspace: string, isWanted: (id: string) => boolean) {
+  const own = endpoints.filter((endpoint) => endpoint.workspace === workspace);
+  const serving = own.filter(({ deployments }) => deployments.some(({ model }) => model && isWanted(model)));
   return (
     serving.length > 0 && (
       <span class="row">
         {serving.map(({ name }) => (
-          <a key={name} href={link(route`/endpoints/${name}`)}>
+          <a key={name} href={link(route`/endpoints/${name}`, { workspace })}>
             {name}
           </a>
         ))}
@@ -71,18 +74,13 @@ function endpointLinks(endpoints: Schema<"EndpointStatus">[], isWanted: (id: str
 }
 
 export function Models() {
-  const list = useVersions();
+  const list = useWorkspaceList<Version>("/models", {}, { live: 5 });
   const endpoints = useEndpoints();
   return (
-    <Page
-      title="Models"
-      about={`Registered in the workspace ${workspace.value ?? "default"}`}
-      actions={<Search name="text" label="Search by name" />}
-    >
+    <Page title="Models" about={`Registered in ${nameWorkspaces()}`} actions={<Search name="text" label="Search by name" />}>
       <Show of={list}>
         {({ items }) => {
-          const versions = new Map<string, Version[]>();
-          for (const model of items) versions.set(model.name, [...(versions.get(model.name) ?? []), model]);
+          const versions = Map.groupBy(items, runKey);
           const rows = items.filter(
             (model) => model.latest && model.name.toLowerCase().includes(param("text")?.toLowerCase() ?? ""),
           );
@@ -105,17 +103,20 @@ export function Models() {
                     {
                       title: "Model",
                       kind: "name",
-                      cell: ({ name }) => <a href={link(route`/models/${name}`)}>{escapeInvisible(name)}</a>,
+                      cell: ({ name, workspace }) => (
+                        <a href={link(route`/models/${name}`, { workspace })}>{escapeInvisible(name)}</a>
+                      ),
                     },
+                    workspaceColumn(rows),
                     { title: "Latest", cell: ({ version }) => version },
-                    { title: "Aliases", kind: "text", cell: ({ name }) => aliases(versions.get(name) ?? []) },
+                    { title: "Aliases", kind: "text", cell: (model) => aliases(versions.get(runKey(model)) ?? []) },
                     {
                       title: "Endpoints",
                       kind: "text",
                       minor: true,
-                      cell: ({ name }) => endpointLinks(endpoints, (id) => id.startsWith(`${name}:`)),
+                      cell: ({ name, workspace }) => endpointLinks(endpoints, workspace, (id) => id.startsWith(`${name}:`)),
                     },
-                    { title: "Versions", kind: "number", minor: true, cell: ({ name }) => versions.get(name)?.length },
+                    { title: "Versions", kind: "number", minor: true, cell: (model) => versions.get(runKey(model))?.length },
                     { title: "Added", kind: "number", minor: true, cell: (model) => <Time at={model.added_at} /> },
                   ]}
                 />
@@ -137,14 +138,14 @@ const versionId = ({ name, version }: Version) => `${name}:${version}`;
 const versionPath = ({ name, version }: Version) => route`/models/${name}/versions/${version}`;
 
 export function Model({ name }: { name: string }) {
-  const list = useVersions();
+  const list = useGet<Paged<Version>>("/models", { workspace: workspace.value }, { live: 5 });
   const endpoints = useEndpoints();
   const scope = { workspace: workspace.value };
   const chosen = useGet<Version>(route`/models/${name}/versions/${param("version") ?? "latest"}`, scope, { live: 2 });
-  const servedBy = (model: Version) => endpointLinks(endpoints, (id) => id === versionId(model));
+  const servedBy = (model: Version) => endpointLinks(endpoints, model.workspace, (id) => id === versionId(model));
   const actions = chosen.data && (
     <>
-      <SetAlias model={chosen.data} />
+      <SetAlias model={chosen.data} versions={list.data?.items ?? []} />
       {!chosen.data.lacks_files && <Deploy model={chosen.data} />}
     </>
   );
@@ -195,18 +196,36 @@ export function Model({ name }: { name: string }) {
   );
 }
 
-function SetAlias({ model }: { model: Version }) {
-  const [alias, setAlias] = useState("champion");
+type AliasProps = { model: Version; versions: Version[] };
+
+function SetAlias(props: AliasProps) {
   return (
-    <Action
+    <ActionButton
       label="Set alias"
-      title={`Point @${alias} at version ${model.version}`}
-      workspace={model.workspace}
+      workspace={props.model.workspace}
+      dialog={(close) => <AliasDialog {...props} onClose={close} />}
+    />
+  );
+}
+
+function AliasDialog({ model, versions, onClose }: AliasProps & { onClose: () => void }) {
+  const [alias, setAlias] = useState("champion");
+  const holder = versions.find((other) => other.name === model.name && other.aliases?.includes(alias));
+  const title = `Point @${alias} at version ${model.version}`;
+  return (
+    <Confirmation
+      label={title.length > 50 ? "Set alias" : title}
+      title={title}
+      labels={{ aliases: "Alias" }}
+      onClose={onClose}
       commands={[command("model", "set", versionId(model), "--alias", alias, ...inWorkspace(model.workspace))]}
       run={() => send("POST", `${versionPath(model)}/set`, { aliases: [alias] }, { workspace: model.workspace })}
     >
       <Field label="Alias" required value={alias} onChange={setAlias} />
-    </Action>
+      {holder && holder.version !== model.version && (
+        <Notice tone="warn">{escapeInvisible(`The alias leaves version ${holder.version}, at which it points now.`)}</Notice>
+      )}
+    </Confirmation>
   );
 }
 

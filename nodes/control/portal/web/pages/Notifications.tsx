@@ -13,7 +13,7 @@ import {
   Sentence,
   Show,
   send,
-  useFields,
+  useEdits,
   useGet,
   Warnings,
 } from "../parts";
@@ -39,7 +39,7 @@ export function Notifications() {
       <Show of={loaded}>
         {(saved) =>
           saved.allowed_domains.length > 0 || saved.allows_webhooks ? (
-            <SettingsForm saved={saved} />
+            <SettingsForm saved={saved} onSaved={loaded.reload} />
           ) : (
             <Card>
               <Empty title="Notifications are off">
@@ -53,22 +53,25 @@ export function Notifications() {
   );
 }
 
+const namePlaces = (email?: string | null, format?: string | null) =>
+  [email, format && `your ${format} webhook`].filter(Boolean).join(" and ");
+
 async function sendTest() {
-  const { channels } = await send<Settings>("POST", "/notifications/test");
+  const { channels, email, webhook_format } = await send<Settings>("POST", "/notifications/test");
   const stuck = channels.find(({ waiting }) => waiting > 0);
   if (stuck)
     throw new ApiError(400, `The ${stuck.channel} is not delivered yet, and will be retried. ${stuck.last_failure ?? ""}`);
-  return "The test message was delivered";
+  return `The test message was delivered to ${namePlaces(email, webhook_format)}`;
 }
 
-function SettingsForm({ saved }: { saved: Settings }) {
-  const [form, bind] = useFields(() => ({
+function SettingsForm({ saved, onSaved }: { saved: Settings; onSaved: () => void }) {
+  const [form, bind, dropEdits] = useEdits({
     email: saved.email ?? "",
     format: saved.webhook_format ?? "",
     url: "",
     report: saved.weekly_report,
     events: saved.events.join(),
-  }));
+  });
   const events = form.events.split(",").filter(Boolean);
   const toggle = (name: string) =>
     bind("events").onChange((events.includes(name) ? events.filter((other) => other !== name) : [...events, name]).join());
@@ -77,27 +80,24 @@ function SettingsForm({ saved }: { saved: Settings }) {
     (form.format && form.url) || !isSameFormat ? { url: form.format && form.url, format: form.format || "json" } : undefined;
   // Events that are sent back unchanged would count as named, and no longer follow the defaults.
   const hasOtherEvents = events.toSorted().join() !== saved.events.toSorted().join();
-  const places = [form.email, form.format && `your ${form.format} webhook`].filter(Boolean).join(" and ");
+  const places = namePlaces(form.email, form.format);
   const effect = places
     ? `Messages go to ${places}. You are told of ${plural(events.length, "kind")} of event${form.report === "off" ? "" : ", and get a weekly report of waste"}.`
     : "Nothing is sent, because you have given no address.";
+  const email = form.email === (saved.email ?? "") ? undefined : form.email;
+  const report = form.report === saved.weekly_report ? undefined : form.report;
   const options = [
-    "--email",
-    form.email || "none",
+    ...(email === undefined ? [] : ["--email", email || "none"]),
     ...(webhook ? ["--webhook", form.format || "none"] : []),
     ...(hasOtherEvents ? ["--events", form.events || "none"] : []),
-    "--weekly-report",
-    form.report,
+    ...(report ? ["--weekly-report", report] : []),
   ];
   const save = async () => {
     if (form.format && webhook && !webhook.url) throw new ApiError(400, "Enter the webhook's URL.");
-    await send("PUT", "/notifications", {
-      email: form.email,
-      webhook,
-      events: hasOtherEvents ? events : undefined,
-      weekly_report: form.report,
-    });
-    bind("url").onChange("");
+    const change = { email, webhook, events: hasOtherEvents ? events : undefined, weekly_report: report };
+    await send("PUT", "/notifications", change);
+    onSaved();
+    dropEdits();
     return "Your notifications are saved";
   };
   return (
@@ -118,7 +118,7 @@ function SettingsForm({ saved }: { saved: Settings }) {
       <fieldset class="options">
         <legend>Tell me when</legend>
         {saved.known_events.map(({ name, description }) => (
-          <label key={name} title={name}>
+          <label key={name} class="option" title={name}>
             <input type="checkbox" checked={events.includes(name)} onChange={() => toggle(name)} />
             <Sentence text={description} />
           </label>
@@ -132,14 +132,20 @@ function SettingsForm({ saved }: { saved: Settings }) {
             needs="reader"
             commands={[command("notify", "test")]}
             run={sendTest}
-          />
+          >
+            <p>
+              It goes to {namePlaces(saved.email, saved.webhook_format)}.
+              {(email !== undefined || webhook) && " To test another address, save it first."}
+            </p>
+          </Action>
         )}
         <Action
           label="Save"
           title="Save your notifications"
           needs="reader"
           look="primary"
-          commands={[command("notify", "set", ...options)]}
+          labels={{ email: "Email", webhook: "URL", weekly_report: "Weekly report of waste" }}
+          commands={options.length > 0 ? [command("notify", "set", ...options)] : []}
           run={save}
         >
           <Sentence text={effect} />

@@ -7,6 +7,7 @@ import {
   count,
   duration,
   Empty,
+  get,
   link,
   Notice,
   Page,
@@ -19,6 +20,7 @@ import {
   Table,
   Time,
   useGet,
+  useLoad,
   user,
   workspace,
 } from "../parts";
@@ -189,7 +191,13 @@ function Activity(props: ListProps) {
 
 function Queue({ isLab, isShownAbove }: ListProps) {
   const query = { workspace: workspace.value, details: true, state: "Queued", sort: "submitted", limit: 20 };
-  const waiting = useGet<Paged<RunRow>>("/runs", query, { live: 2 });
+  // However many of the viewer's own runs are ahead, find those of others first, and explain only them.
+  const loadOthers = async (signal: AbortSignal) => {
+    const { items } = await get<Paged<RunRow>>("/runs", { ...query, details: false, limit: 1000 }, signal);
+    const names = items.flatMap((run) => (run.owner === user.value?.name ? [] : run.name)).slice(0, 5);
+    return names.length > 0 ? get<Paged<RunRow>>("/runs", { ...query, names: names.join() }, signal) : { items };
+  };
+  const waiting = useLoad(`${isLab}`, isLab ? loadOthers : (signal) => get<Paged<RunRow>>("/runs", query, signal), { live: 2 });
   const title = isLab ? "Others in the queue" : "Longest in the queue";
   return (
     <Card title={title} actions={viewAll("/runs", "Queued")}>

@@ -31,6 +31,7 @@ import {
   useLoad,
   withQuery,
   workspace,
+  workspaceColumn,
 } from "../parts";
 import {
   Cause,
@@ -46,12 +47,12 @@ import {
   WaitReason,
 } from "./run/cells";
 import { groupRows } from "./run/groups";
-import { Selection } from "./run/Selection";
 
 const FILTERS = ["state", "text", "pool", "since", "mine", "children", "experiment", "owner", "team", "tag"];
 const GROUPS = { All: "", Queued: "Queued", Running: ON_NODES, Completed: "Completed", Failed: "Failed", Canceled: "Canceled" };
 
 const Results = lazyView("Results");
+const Selection = lazyView("Selection");
 
 const byNames = (names: string): Query => ({ workspace: workspace.value, names, children: true, limit: 1000 });
 
@@ -197,9 +198,14 @@ function Jobs() {
   const filter: Query = { workspace: workspace.value, ...Object.fromEntries(FILTERS.map((name) => [name, param(name)])) };
   const [list, showNew] = useSteadyRows({ ...filter, sort: param("sort"), cursor: param("cursor") });
   const counts = useGet<RunCounts>("/runs:counts", filter, { live: 2 }).data;
-  const [selection, setSelection] = useState(new Set<string>());
-  // Keep the selection order, because the first selected run is the baseline of a comparison.
-  const selected = [...selection].flatMap((key) => list.data?.rows.find((run) => runKey(run) === key) ?? []);
+  // A selected run stays selected when another search hides it. The first one is the baseline of a comparison.
+  const [picked, setPicked] = useState(new Map<string, RunRow>());
+  const shown = new Map(list.data?.rows.map((run) => [runKey(run), run]));
+  const selection = new Set(picked.keys());
+  const findRun = (key: string) => shown.get(key) ?? picked.get(key) ?? [];
+  const setSelection = (keys: Set<string>) => setPicked(new Map([...keys].flatMap(findRun).map((run) => [runKey(run), run])));
+  const selected = [...selection].flatMap(findRun);
+  const isWholePage = selection.size === shown.size && [...shown.keys()].every((key) => selection.has(key));
   const added = list.data?.added ?? 0;
   // Announce the count to screen readers at most every ten seconds.
   const announcement = useMemo(() => counts && plural(counts.total, "run"), [!counts, Math.floor(clock.value / 10_000)]);
@@ -230,18 +236,13 @@ function Jobs() {
                 <RunTable runs={rows} selection={{ keys: selection, set: setSelection }} />
               </Card>
               <Pager shown={rows.length} total={counts?.total} next={next} />
-              {selected.length > 0 && (
-                <Selection
-                  runs={selected}
-                  filter={filter}
-                  matching={selected.length === rows.length ? counts?.total : undefined}
-                  select={setSelection}
-                />
-              )}
             </>
           )
         }
       </Show>
+      {selected.length > 0 && (
+        <Selection runs={selected} filter={filter} matching={isWholePage ? counts?.total : undefined} select={setSelection} />
+      )}
     </Page>
   );
 }
@@ -276,6 +277,7 @@ function RunTable({ runs, selection }: { runs: RunRow[]; selection: { keys: Set<
         faded={(run) => !!states && !states.includes(run.state.toLowerCase())}
         columns={[
           { ...nameColumn, sort: "name", cell: name },
+          workspaceColumn(rows),
           stateColumn,
           { title: "Command and status", kind: "text", minor: true, cell: summary },
           {

@@ -9,9 +9,10 @@ import {
   Facts,
   go,
   inWorkspace,
+  keyInWorkspace,
   link,
+  nameWorkspaces,
   Page,
-  type Paged,
   RunBadge,
   RunLink,
   roleFor,
@@ -23,8 +24,10 @@ import {
   Table,
   Time,
   useGet,
+  useWorkspaceList,
   Warnings,
   workspace,
+  workspaceColumn,
 } from "../parts";
 import { flatten } from "./run/cells";
 import { JobSettings } from "./run/JobSettings";
@@ -44,22 +47,22 @@ function ScheduleBadge({ schedule }: { schedule: Status }) {
   return schedule.next_times.length > 0 ? <Badge tone="good">Active</Badge> : <Badge tone="idle">Ended</Badge>;
 }
 
-function Result({ time: { run, state, reason, reused } }: { time: Schema<"ScheduledTime"> }) {
+function Result({ time: { run, state, reason, reused }, workspace }: { time: Schema<"ScheduledTime">; workspace: string }) {
   if (!run) return <Sentence text={reason ?? ""} />;
   if (!state) return <span class="muted">{run} (deleted)</span>;
   return (
     <span class="row">
       <RunBadge state={state} />
-      <RunLink name={run} />
+      <RunLink name={run} workspace={workspace} />
       {reused && <span class="tag">all steps reused</span>}
     </span>
   );
 }
 
 export function Schedules() {
-  const list = useGet<Paged<Status>>("/schedules:status", { workspace: workspace.value }, FRESH);
+  const list = useWorkspaceList<Status>("/schedules:status", {}, FRESH);
   return (
-    <Page title="Schedules" about={`Recurring jobs in the workspace ${workspace.value ?? "default"}`}>
+    <Page title="Schedules" about={`Recurring jobs in ${nameWorkspaces()}`}>
       <Warnings texts={list.data?.items.flatMap(collectWarnings)} />
       <Show of={list}>
         {({ items }) => (
@@ -72,16 +75,21 @@ export function Schedules() {
               <Table
                 label="Schedules"
                 rows={items}
-                rowKey={({ name }) => name}
+                rowKey={keyInWorkspace}
                 columns={[
-                  { title: "Schedule", kind: "name", cell: ({ name }) => <a href={link(route`/schedules/${name}`)}>{name}</a> },
+                  {
+                    title: "Schedule",
+                    kind: "name",
+                    cell: ({ name, workspace }) => <a href={link(route`/schedules/${name}`, { workspace })}>{name}</a>,
+                  },
+                  workspaceColumn(items),
                   { title: "State", cell: (schedule) => <ScheduleBadge schedule={schedule} /> },
-                  { title: "Next run", cell: ({ next_times }) => <Time at={next_times[0]} /> },
+                  { title: "Next run", cell: ({ next_times }) => <Time at={next_times[0]} isDue /> },
                   {
                     title: "Last run",
                     kind: "text",
                     minor: true,
-                    cell: ({ last_times: [last] }) => last && <Result time={last} />,
+                    cell: ({ last_times: [last], workspace }) => last && <Result time={last} workspace={workspace} />,
                   },
                   { title: "Owner", minor: true, cell: ({ owner }) => owner },
                 ]}
@@ -111,7 +119,7 @@ export function Schedule({ name }: { name: string }) {
         {(schedule) => (
           <>
             <Warnings texts={collectWarnings(schedule)} />
-            <RecentRuns times={schedule.last_times} />
+            <RecentRuns schedule={schedule} />
             <Show of={stored}>
               {({ definition }) => (
                 <div class="columns">
@@ -140,9 +148,10 @@ export function Schedule({ name }: { name: string }) {
   );
 }
 
-function RecentRuns({ times }: { times: Schema<"ScheduledTime">[] }) {
+function RecentRuns({ schedule: { name, workspace, last_times: times } }: { schedule: Status }) {
+  const all = link("/runs", { tag: `tidegate.schedule=${name}`, tab: "jobs", workspace });
   return (
-    <Card title="Recent runs">
+    <Card title="Recent runs" actions={<a href={all}>View all, with those started by hand</a>}>
       {times.length === 0 ? (
         <p class="muted">The schedule has not been due yet.</p>
       ) : (
@@ -152,7 +161,7 @@ function RecentRuns({ times }: { times: Schema<"ScheduledTime">[] }) {
           rowKey={({ due }) => due}
           columns={[
             { title: "Due", cell: ({ due }) => <Time at={due} /> },
-            { title: "Run", kind: "text", cell: (time) => <Result time={time} /> },
+            { title: "Run", kind: "text", cell: (time) => <Result time={time} workspace={workspace} /> },
             times.some(({ missed }) => missed > 0) && {
               title: "Missed before",
               kind: "number",

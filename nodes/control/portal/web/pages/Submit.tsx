@@ -13,6 +13,7 @@ import {
   Failure,
   Field,
   go,
+  inFormWords,
   inWorkspace,
   link,
   may,
@@ -22,6 +23,7 @@ import {
   Page,
   type Paged,
   param,
+  problemAt,
   Redirect,
   route,
   type Schema,
@@ -35,7 +37,8 @@ import {
   Warnings,
   workspace,
 } from "../parts";
-import { flattenSettings, formatChanges, formatTime, warnOfBareTime } from "./run/changes";
+import { isVariable } from "./run/cells";
+import { buildPackageEnvironment, flattenSettings, formatChanges, formatTime, warnOfBareTime } from "./run/changes";
 import { Advice, Runs } from "./run/Why";
 import { loadSessionFiles } from "./start/Files";
 import { SESSION_COMMAND } from "./start/OpenLinks";
@@ -115,7 +118,8 @@ export function useSubmission(
       setBusy(false);
     }
   };
-  return { preview, submit, isBusy, refusal: refused?.request === current ? refused.error : undefined };
+  const refusal = refused?.request === current ? refused.error : undefined;
+  return { preview, submit, isBusy, refusal, forgetRefusal: () => setRefused(undefined) };
 }
 
 function Form({ original, copy }: { original: string; copy: Schema<"JobCopy"> }) {
@@ -124,6 +128,8 @@ function Form({ original, copy }: { original: string; copy: Schema<"JobCopy"> })
   const [name, setName] = useState("");
   const [typed, setTyped] = useState<Record<string, string>>({});
   const [more, setMore] = useState("");
+  const [packages, setPackages] = useState("");
+  const [showsVariables, setShowsVariables] = useState(false);
   const [forcesRerun, setForcesRerun] = useState(false);
   const run = useGet<Schema<"RunDetails">>(route`/runs/${original}`, { workspace: workspace.value }, { live: false }).data;
   const before = (key: string) => {
@@ -141,6 +147,7 @@ function Form({ original, copy }: { original: string; copy: Schema<"JobCopy"> })
   const changes = [
     ...(files.data?.own ? [`tidegate.checkpoints=["${files.data.own.address}"]`] : []),
     ...Object.entries(typed).flatMap(([key, text]) => (text === before(key) ? [] : formatChanges(key, settings.get(key), text))),
+    ...(packages.trim() ? [`environment=${JSON.stringify(buildPackageEnvironment(packages))}`] : []),
     ...(rerun && forcesRerun ? [rerun] : []),
     ...more.split("\n").filter((line) => line.trim()),
   ];
@@ -149,16 +156,18 @@ function Form({ original, copy }: { original: string; copy: Schema<"JobCopy"> })
   const error = refusal ?? files.error ?? preview.error;
   useEffect(() => refusal && document.querySelector<HTMLElement>("[aria-invalid=true]")?.focus(), [refusal]);
   const pools = useGet<Paged<Schema<"PoolView">>>("/pools", { workspace: workspace.value ?? "default" }, { live: false });
+  const labels = { ...titles, name: "Name", changes: "More changes" };
   const field = (key: string, label = key) => (
     <Field
       key={key}
       label={label}
+      isMasked={isVariable(key) && !showsVariables}
       value={typed[key] ?? before(key)}
       onChange={(text) => setTyped({ ...typed, [key]: text })}
       placeholder={before(key) ? undefined : describeDefault(key, run)}
       rows={key.endsWith("command") || before(key).includes("\n") ? 2 : undefined}
       suggestions={key.endsWith("compute") ? (pools.data?.items ?? []).map((pool) => `azureml:${pool.name}`) : undefined}
-      problem={problemAt(key, error)}
+      problem={problemAt(key, error, labels)}
     />
   );
   const isInput = (key: string) => /^inputs\.[^.]+(\.path)?$/.test(key);
@@ -178,10 +187,19 @@ function Form({ original, copy }: { original: string; copy: Schema<"JobCopy"> })
             placeholder="A random name"
             value={name}
             onChange={setName}
-            problem={problemAt("name", error)}
+            problem={problemAt("name", error, labels)}
           />
           {Object.entries(titles).map(([key, title]) => field(key, title))}
           {[...settings.keys()].filter(isInput).map((key) => field(key, `Input ${key.split(".")[1]}`))}
+          {!rerun && (
+            <Field
+              label="Python packages"
+              wide
+              placeholder="Such as torch pandas; they replace the run's environment"
+              value={packages}
+              onChange={setPackages}
+            />
+          )}
         </div>
         {rerun && (
           <label>
@@ -193,6 +211,12 @@ function Form({ original, copy }: { original: string; copy: Schema<"JobCopy"> })
           <summary>
             {others.length > MAX_OTHER_FIELDS ? `The first ${MAX_OTHER_FIELDS} other settings` : "All other settings"}
           </summary>
+          {others.some(isVariable) && (
+            <label class="row tight">
+              <input type="checkbox" checked={showsVariables} onChange={() => setShowsVariables(!showsVariables)} />
+              Show values of variables
+            </label>
+          )}
           <div class="fields">
             {others.slice(0, MAX_OTHER_FIELDS).map((key) => field(key))}
             <Field
@@ -200,7 +224,7 @@ function Form({ original, copy }: { original: string; copy: Schema<"JobCopy"> })
               rows={3}
               value={more}
               onChange={setMore}
-              problem={problemAt("changes", error)}
+              problem={problemAt("changes", error, labels)}
             />
           </div>
         </details>
@@ -216,7 +240,11 @@ function Form({ original, copy }: { original: string; copy: Schema<"JobCopy"> })
       </form>
       <Card title="Forecast">
         <Warnings texts={warnOfBareTime(typed["limits.timeout"])} />
-        {error ? <Failure error={error} /> : <Show of={preview}>{(found) => <Forecast preview={found} />}</Show>}
+        {error ? (
+          <Failure error={inFormWords(error, labels)} />
+        ) : (
+          <Show of={preview}>{(found) => <Forecast preview={found} />}</Show>
+        )}
       </Card>
     </div>
   );
@@ -235,11 +263,6 @@ function describeDefault(key: string, run?: Schema<"RunDetails">) {
       "tidegate.priority": run.priority,
     }[key];
   return value ? `Default: ${value}` : { "resources.gpus": "Such as 2 or A100:1", "limits.timeout": "Such as 90m or 4h" }[key];
-}
-
-export function problemAt(key: string, error?: ApiError): string | undefined {
-  const findings = [...(error?.problem?.findings ?? []), error?.problem];
-  return findings.find((finding) => finding?.key?.replace(/^job\./, "") === key)?.detail;
 }
 
 export function Forecast({ preview }: { preview: Schema<"Preview"> }) {

@@ -3,16 +3,21 @@ import { signal } from "@preact/signals";
 import type { ComponentChildren } from "preact";
 import { useLayoutEffect, useRef, useState } from "preact/hooks";
 import { type ApiError, asError, type Schema } from "../frame/api";
+import { isMap } from "../frame/json";
 import { refresh } from "../frame/live";
 import { address } from "../frame/router";
 import { may, readOnly } from "../frame/session";
 import { Equivalent } from "./badges";
+import { inFormWords, type Labels } from "./form-words";
 import { escapeInvisible } from "./format";
 import { Icon } from "./Icon";
 import { Failure } from "./states";
 
+/** The tone `warn` is for a change that was made only in part. */
+export type Outcome = { text: string; tone: "good" | "warn" | "bad" };
+
 /** What the last action has to tell. It is shown until the address changes. */
-export const outcome = signal<{ text: string; tone: "good" | "bad" } | undefined>(undefined);
+export const outcome = signal<Outcome | undefined>(undefined);
 address.subscribe(() => {
   outcome.value = undefined;
 });
@@ -55,8 +60,10 @@ type ChangeProps = {
   /** Names what it does, as in "Cancel 3 runs". */
   title: string;
   commands: string[];
-  /** Makes the change. A text that it returns is shown afterwards. */
+  /** Makes the change. A text or an `Outcome` that it returns is shown afterwards. */
   run: () => Promise<unknown>;
+  /** The words in which a refusal names the fields. */
+  labels?: Labels;
   children?: ComponentChildren;
 };
 
@@ -66,7 +73,10 @@ export function Action(props: ButtonProps & ChangeProps) {
   return <ActionButton {...props} dialog={(close) => <Confirmation {...props} label={label} onClose={close} />} />;
 }
 
-/** The button alone, for a dialog that loads data or starts afresh each time. */
+/**
+ * The button alone, for a dialog that has fields or loads data. The dialog keeps the props with which it was opened, so
+ * that a page which changes behind it cannot give it another target.
+ */
 export function ActionButton({
   label,
   needs = "contributor",
@@ -74,7 +84,7 @@ export function ActionButton({
   look,
   dialog,
 }: ButtonProps & { dialog: (close: () => void) => ComponentChildren }) {
-  const [isOpen, setOpen] = useState(false);
+  const [opened, setOpened] = useState<{ dialog: typeof dialog }>();
   const isAllowed = !readOnly.value && may(needs, workspace);
   const whyNot = readOnly.value
     ? "This session is read-only"
@@ -86,18 +96,23 @@ export function ActionButton({
         class={look === "danger" ? "risky" : look}
         disabled={!isAllowed}
         title={isAllowed ? undefined : whyNot}
-        onClick={() => setOpen(true)}
+        onClick={() => setOpened({ dialog })}
       >
         {label}
       </button>
-      {isOpen && dialog(() => setOpen(false))}
+      {opened?.dialog(() => setOpened(undefined))}
     </>
   );
 }
 
+function toOutcome(result: unknown, title: string): Outcome {
+  if (isMap(result) && "tone" in result) return result as Outcome;
+  return { text: typeof result === "string" ? result : `Done: ${title}`, tone: "good" };
+}
+
 type ConfirmationProps = ChangeProps & Pick<ButtonProps, "label" | "look"> & { disabled?: boolean; onClose: () => void };
 
-export function Confirmation({ title, label, look, commands, run, disabled, onClose, children }: ConfirmationProps) {
+export function Confirmation({ title, label, look, commands, run, labels, disabled, onClose, children }: ConfirmationProps) {
   const [state, setState] = useState<{ isBusy?: boolean; error?: ApiError }>({});
   const confirm = async (event: Event) => {
     event.preventDefault();
@@ -105,8 +120,7 @@ export function Confirmation({ title, label, look, commands, run, disabled, onCl
     const dialog = (event.target as Element).closest("dialog");
     setState({ isBusy: true });
     try {
-      const message = await run();
-      outcome.value = { text: typeof message === "string" ? message : `Done: ${title}`, tone: "good" };
+      outcome.value = toOutcome(await run(), title);
       dialog?.close();
     } catch (thrown) {
       // The user may have closed the dialog or left the page meanwhile.
@@ -120,7 +134,7 @@ export function Confirmation({ title, label, look, commands, run, disabled, onCl
       <form class="stack" onSubmit={confirm}>
         {children}
         <Equivalent commands={commands} />
-        {state.error && <Failure error={state.error} />}
+        {state.error && <Failure error={inFormWords(state.error, labels)} />}
         <div class="row end">
           <button type="submit" class={look ?? "primary"} aria-busy={state.isBusy} disabled={disabled}>
             {escapeInvisible(label)}

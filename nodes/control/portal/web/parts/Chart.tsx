@@ -3,7 +3,7 @@ import { useLayoutEffect, useRef, useState } from "preact/hooks";
 import { colour, Swatch } from "./badges";
 import { type Axis, clamp, DAY_MS, extent, horizontalAxis, type Interval, logAxis, valueAxis, xText } from "./chart/axis";
 import { findNearest, formatPath, type Point, type Series, splitSegments } from "./chart/series";
-import { escapeInvisible, figure } from "./format";
+import { distinguish, escapeInvisible } from "./format";
 import { Table } from "./Table";
 
 export { extent, type Interval, logAxis, valueAxis } from "./chart/axis";
@@ -294,7 +294,7 @@ function Pointer({ plot, ...chart }: ChartProps & { plot: Plot }) {
 }
 
 function Tooltip({ chart, plot, wantedX, pointerY }: { chart: ChartProps; plot: Plot; wantedX: number; pointerY: number }) {
-  const { x: unit = "time", format = figure } = chart;
+  const { x: unit = "time" } = chart;
   const shown = chart.series.flatMap(({ points }) => points).filter(([x]) => x === clamp(x, plot.xAxis.range));
   const x = findNearest(shown, wantedX)?.[0];
   if (x === undefined) return null;
@@ -307,6 +307,7 @@ function Tooltip({ chart, plot, wantedX, pointerY }: { chart: ChartProps; plot: 
     return point && isHere ? [{ series, point, distance: Math.abs(plot.py(point[1]) - pointerY) }] : [];
   });
   const closest = rows.toSorted((a, b) => a.distance - b.distance).slice(0, MAX_NAMED);
+  const format = chart.format ?? distinguish(closest.map(({ point }) => point[1]));
   const left = plot.px(x);
   const side = left > plot.left + plot.width / 2 ? { "--right": `calc(100% - ${left - 12}px)` } : { "--left": `${left + 12}px` };
   return (
@@ -328,10 +329,15 @@ function Tooltip({ chart, plot, wantedX, pointerY }: { chart: ChartProps; plot: 
   );
 }
 
-function Numbers({ label, series, x: unit = "time", format = figure }: ChartProps) {
-  const columns = series.map(({ name, points }) => {
-    const texts = new Map(points.map(([x, y]) => [x, format(y)]));
-    return { title: name, kind: "number" as const, cell: (x: number) => texts.get(x) };
+function Numbers({ label, series, x: unit = "time", format }: ChartProps) {
+  const values = series.map(({ points }) => new Map(points.map(([x, y]) => [x, y])));
+  const formats = new Map(allX(series).map((x) => [x, format ?? distinguish(values.flatMap((own) => own.get(x) ?? []))]));
+  const columns = series.map(({ name }, at) => {
+    const cell = (x: number) => {
+      const y = values[at]?.get(x);
+      return y === undefined ? undefined : formats.get(x)?.(y);
+    };
+    return { title: name, kind: "number" as const, cell };
   });
   return (
     <Table

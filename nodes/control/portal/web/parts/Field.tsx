@@ -16,6 +16,8 @@ type FieldProps = {
   type?: "date" | "datetime-local";
   placeholder?: string;
   required?: boolean;
+  /** Shows dots in place of the value, which may be a secret. */
+  isMasked?: boolean;
   /** Takes a whole row. */
   wide?: boolean;
   /** The server's validation error for the value. */
@@ -32,6 +34,7 @@ export function Field({
   type,
   placeholder,
   required,
+  isMasked,
   wide,
   problem,
 }: FieldProps) {
@@ -45,6 +48,7 @@ export function Field({
     onInput: (event: Event) => onChange((event.target as HTMLInputElement).value),
   };
   const control = () => {
+    if (isMasked) return <input {...common} value="••••••" readOnly />;
     if (rows) return <textarea {...common} rows={rows} placeholder={placeholder} spellcheck={false} />;
     if (type) return <input {...common} type={type} />;
     if (suggestions) return <input {...common} list={`${id}-list`} placeholder={placeholder} spellcheck={false} />;

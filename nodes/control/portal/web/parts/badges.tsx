@@ -53,14 +53,15 @@ export function ModelLink({ id, workspace }: { id: string; workspace?: string })
   return <a href={link(route`/models/${name}`, { version, workspace })}>{escapeInvisible(id)}</a>;
 }
 
-export function Time({ at }: { at?: string | number | null }) {
+/** `isDue` marks a time that has not come yet. Any other that seems to be ahead is so by a difference between clocks. */
+export function Time({ at, isDue }: { at?: string | number | null; isDue?: boolean }) {
   if (at == null) return null;
   const date = new Date(at);
   const ago = (Math.max(clock.value, Date.now()) - date.getTime()) / 1000;
   const span = duration(Math.abs(ago)).split(" ").slice(0, 2).join(" ");
   return (
     <time dateTime={date.toISOString()} title={`${date.toLocaleString()}\n${date.toISOString()}`}>
-      {Math.abs(ago) < 10 ? "just now" : ago > 0 ? `${span} ago` : `in ${span}`}
+      {Math.abs(ago) < 10 ? (isDue ? "in a moment" : "just now") : ago > 0 ? `${span} ago` : `in ${span}`}
     </time>
   );
 }

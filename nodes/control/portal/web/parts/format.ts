@@ -12,6 +12,21 @@ export function figure(value: number): string {
   return value.toLocaleString("en-US", size >= 1000 ? { maximumFractionDigits: 0 } : { maximumSignificantDigits: 4 });
 }
 
+/** Returns a format like `figure`, with as many more digits as it takes to tell `values` apart. */
+export function distinguish(values: number[]): (value: number) => string {
+  const distinct = [...new Set(values)].filter(Number.isFinite);
+  let format = figure;
+  for (let digits = 5; digits <= 17 && new Set(distinct.map(format)).size < distinct.length; digits++) {
+    format = (value) => {
+      const size = Math.abs(value);
+      if (size === 0 || !Number.isFinite(size)) return figure(value);
+      if (size < 1e-4 || size >= 1e9) return Number(value.toPrecision(digits)).toExponential();
+      return value.toLocaleString("en-US", { maximumSignificantDigits: Math.max(digits, Math.ceil(Math.log10(size))) });
+    };
+  }
+  return format;
+}
+
 /** Shows a parameter as it was written, except that a long fraction is rounded: cutting it off could hide its exponent. */
 export const parameterText = (text: string) =>
   /^-?\d+\.\d{9,}(e[-+]?\d+)?$/.test(text) ? figure(Number(text)) : escapeInvisible(text);

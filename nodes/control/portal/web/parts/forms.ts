@@ -11,6 +11,14 @@ export function useFields<Key extends string>(initial: () => Record<Key, string>
   return [form, bind] as const;
 }
 
+/** Like `useFields`, but a field that the user has not touched follows `present`. The third result drops all edits. */
+export function useEdits<Key extends string>(present: Record<Key, string>) {
+  const [edits, setEdits] = useState<Partial<Record<Key, string>>>({});
+  const form: Record<Key, string> = { ...present, ...edits };
+  const bind = (key: Key) => ({ value: form[key], onChange: (value: string) => setEdits((old) => ({ ...old, [key]: value })) });
+  return [form, bind, () => setEdits({})] as const;
+}
+
 /** Sends a dry run once the request has stayed the same for half a second. The result never belongs to an older request. */
 export function usePreview<Result>(path: string | undefined, body: unknown, query: Query): Loaded<Result> {
   const current = path && JSON.stringify([path, body, query]);

@@ -96,12 +96,16 @@ export function Facts({ items }: { items: [string, ComponentChildren][] }) {
   );
 }
 
-/** Links that set `tab` in the address. Each tab opens at the first page of its own list. */
+/** Links that set `tab` in the address. Each tab opens at the first page of its own list, and with the accepted attempt. */
 export function Tabs({ tabs, current }: { tabs: [key: string, title: string][]; current: string }) {
   return (
     <nav class="tabs" aria-label="Tabs">
       {tabs.map(([key, title]) => (
-        <a key={key} href={linkWithParams({ tab: key, cursor: undefined })} aria-current={key === current ? "true" : undefined}>
+        <a
+          key={key}
+          href={linkWithParams({ tab: key, cursor: undefined, attempt: undefined })}
+          aria-current={key === current ? "true" : undefined}
+        >
           {title}
         </a>
       ))}

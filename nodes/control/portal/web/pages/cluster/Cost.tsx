@@ -28,6 +28,7 @@ import {
   useGet,
   workspace,
 } from "../../parts";
+import { SpendingLimits } from "./Spending";
 import { capitalize, PoolLink } from "./shared";
 
 type Report = Schema<"CostReport">;
@@ -40,6 +41,8 @@ const PARTS: ["work" | "lost" | "boot" | "idle", string, Tone][] = [
   ["idle", "Idle", "idle"],
 ];
 const PERIODS = { "": "This month", "last-month": "Last month", week: "This week", "last-week": "Last week", "30d": "30 days" };
+// A VM costs money while nothing changes in the cluster.
+const FRESH = { live: 5, every: 30 };
 const GROUPS = ["team", "user", "provider", "experiment", "run"];
 
 const formatDay = (time: number) => new Date(time).toISOString().slice(0, 10);
@@ -62,8 +65,8 @@ function days(period = ""): [number, number] {
 export function Cost() {
   const [first, last] = days(param("period"));
   const query = { workspace: workspace.value, period: `${formatDay(first)}..${formatDay(last)}` };
-  const daily = useGet<Report>("/costs", { ...query, by: "day" }, { live: false });
-  const pools = useGet<Paged<Schema<"PoolView">>>("/pools", { workspace: workspace.value }, { live: false });
+  const daily = useGet<Report>("/costs", { ...query, by: "day" }, FRESH);
+  const pools = useGet<Paged<Schema<"PoolView">>>("/pools", { workspace: workspace.value }, FRESH);
   return (
     <Page
       title="Cost"
@@ -106,11 +109,12 @@ export function Cost() {
               <Card title="By day">
                 <Daily rows={items} first={first} last={last} />
               </Card>
-              <Breakdown {...query} />
+              <Breakdown {...query} pools={pools.data?.items ?? []} />
             </>
           )
         }
       </Show>
+      <SpendingLimits pools={pools.data?.items ?? []} />
       <Usage months={[...new Set([first, last].map((day) => formatDay(day).slice(0, 7)))]} />
     </Page>
   );
@@ -137,15 +141,18 @@ function saveCsv(by: string, { items, period }: Report) {
   setTimeout(() => URL.revokeObjectURL(url), 10_000);
 }
 
-function Breakdown({ workspace, period }: { workspace?: string; period: string }) {
+function Breakdown({ workspace, period, pools }: { workspace?: string; period: string; pools: Schema<"PoolView">[] }) {
   const by = param("by") ?? "pool";
   const ignoresPeriod = by === "run" || by === "experiment";
   const query = { workspace, by, period: !ignoresPeriod && period };
-  const report = useGet<Report>("/costs", query, { live: false });
+  const report = useGet<Report>("/costs", query, FRESH);
   const name = ({ name, workspace }: Report["items"][number]) => {
     if (!name) return <span class="muted">{by === "user" ? "Nobody: boots and idle time" : `No ${by}`}</span>;
     if (by === "run") return <RunLink name={name} workspace={workspace} />;
-    if (by === "pool") return <PoolLink name={name} workspace={workspace} />;
+    if (by === "pool") {
+      const exists = pools.some((pool) => pool.name === name && pool.workspace === workspace);
+      return exists ? <PoolLink name={name} workspace={workspace} /> : name;
+    }
     return by === "provider" ? (
       name
     ) : (
@@ -214,7 +221,7 @@ function Breakdown({ workspace, period }: { workspace?: string; period: string }
 
 /** Nodes without a price are used too. The server counts this by month. */
 function Usage({ months }: { months: string[] }) {
-  const usage = useGet<Paged<Schema<"UsageView">>>("/usage", { workspace: workspace.value }, { live: false });
+  const usage = useGet<Paged<Schema<"UsageView">>>("/usage", { workspace: workspace.value }, FRESH);
   const rows = usage.data?.items.filter((row) => months.includes(row.month)).sort((a, b) => b.vcpu_hours - a.vcpu_hours);
   if (rows?.length === 0) return null;
   return (

@@ -197,7 +197,8 @@ export function NodePage({ name }: { name: string }) {
 
 function NodeFacts({ node }: { node: Node }) {
   const { usage, vcpu = 0, gpus = 0, memory_mib: memory = 0 } = node;
-  const reason = explainState(node);
+  const isDrained = node.state === "drained" || node.state === "draining";
+  const reason = [isDrained && "It is drained, so no new run starts here", explainState(node)].filter(Boolean).join(": ");
   const ago = (seconds: number) => <Time at={Date.now() - seconds * 1000} />;
   return (
     <>

@@ -28,6 +28,7 @@ import {
 import { WaitReason } from "../run/cells";
 import { NodeList } from "./Nodes";
 import { Partitions } from "./Partitions";
+import { SetSpendingLimits } from "./Spending";
 import { capitalize, Drain, Events, PoolLink, sum, tierName } from "./shared";
 
 type Pool = Schema<"PoolView">;
@@ -243,7 +244,7 @@ function Settings({ pool }: { pool: Pool }) {
   const keys = (pool.tidegate ?? {}) as PoolKeys;
   const limit = (dollars: number | null | undefined, per: string) => dollars != null && `${money(dollars)} ${per}`;
   return (
-    <Card title="Autoscaling">
+    <Card title="Autoscaling" actions={rental && <SetSpendingLimits label="Set spending limits" pool={pool} />}>
       <Facts
         items={[
           ["Provider", `${pool.provider}${pool.location === pool.provider ? "" : `, in ${pool.location}`}`],

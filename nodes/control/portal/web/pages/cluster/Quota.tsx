@@ -8,6 +8,7 @@ import {
   link,
   linkWithParams,
   Meter,
+  may,
   Notice,
   Page,
   type Paged,
@@ -21,14 +22,12 @@ import {
   workspace,
 } from "../../parts";
 import { Limits, SetQuota } from "../lab/Limits";
-import { PoolLink, RunLinks, sum, tierName } from "./shared";
+import { PoolLink, RunLinks, sum } from "./shared";
+import { formatAccount, formatLedger, SetVmQuota } from "./VmQuota";
 
 type Account = Schema<"QuotaView">;
 type Pool = Schema<"PoolHolders">;
 
-const formatLedger = (account: Account) => `${account.family ?? "All families"}, ${tierName(account.tier)}, in ${account.region}`;
-const formatAccount = ({ workspace, team }: Account) =>
-  team ? `Team ${team}` : workspace ? `Workspace ${workspace}` : "Whole region";
 const accountKey = (account: Account) => [account.workspace, account.team].filter(Boolean).join("/");
 const isBelow = (account: Account, above: Account) =>
   !accountKey(above) || accountKey(account).startsWith(`${accountKey(above)}/`);
@@ -41,7 +40,7 @@ const isChargedFor = (account: Account, pool: Pool) =>
 export function Quota() {
   const quotas = useGet<Paged<Account>>("/quotas", { workspace: workspace.value });
   const holders = useGet<Paged<Pool>>("/quotas:holders", { workspace: workspace.value }, { live: 2 });
-  const limits = useGet<Paged<Schema<"RunQuotaView">>>("/run-quotas", { workspace: workspace.value ?? "default" });
+  const limits = useGet<Paged<Schema<"RunQuotaView">>>("/run-quotas", { workspace: workspace.value });
   return (
     <Page
       title="Quota"
@@ -49,7 +48,8 @@ export function Quota() {
       actions={
         <>
           <Switch name="unused" label="Show unused" />
-          {limits.data && <SetQuota quotas={limits.data.items} />}
+          <SetQuota />
+          <SetVmQuota />
         </>
       }
     >
@@ -131,14 +131,19 @@ function Ledger({ title, accounts, pools }: { title: string; accounts: Account[]
           shares && {
             title: "Guaranteed",
             kind: "number",
+            minor: true,
             cell: ({ allowance }) => (allowance ? count(allowance.nominal ?? 0) : ""),
           },
-          shares && { title: "Borrowed", kind: "number", cell: ({ borrowed }) => (borrowed ? count(borrowed) : "") },
+          shares && { title: "Borrowed", kind: "number", minor: true, cell: ({ borrowed }) => (borrowed ? count(borrowed) : "") },
           shares && { title: "Lendable", kind: "number", minor: true, cell: lends },
-          rows.some((account) => account.allowance?.budget) && { title: "Budget", cell: budget },
+          rows.some((account) => account.allowance?.budget) && { title: "Budget", minor: true, cell: budget },
           { title: "Queued", kind: "number", cell: (account) => count(queued(account)) },
+          may("operator", "") && { title: "Actions", cell: (account) => <SetVmQuota account={account} /> },
         ]}
       />
+      {rows.some((account) => account.team) && (
+        <small>A team's quota of VMs counts the pools of that team. Its members' runs in other pools are not counted.</small>
+      )}
       {counted.length > 0 && (
         <Holders of={title} account={chosen?.workspace ? formatAccount(chosen) : undefined} pools={counted} />
       )}
@@ -189,8 +194,9 @@ function Use({ account: { used, borrowed, limit, allowance }, scale }: { account
 function Holders({ of, account, pools }: { of: string; account?: string; pools: Pool[] }) {
   const rows = pools.flatMap((pool) => {
     const free = pool.vcpu - sum(pool.holders, (holder) => holder.vcpu);
-    const nobody: Schema<"QuotaHolder"> = { user: "", vcpu: free, gpus: 0, run_count: 0, runs: [] };
-    return [...pool.holders, ...(free > 0 ? [nobody] : [])].map((holder) => ({ ...holder, pool }));
+    const freeGpus = Math.max((pool.gpus ?? 0) - sum(pool.holders, (holder) => holder.gpus), 0);
+    const nobody: Schema<"QuotaHolder"> = { user: "", vcpu: free, gpus: freeGpus, run_count: 0, runs: [] };
+    return [...pool.holders, ...(free > 0 || freeGpus > 0.001 ? [nobody] : [])].map((holder) => ({ ...holder, pool }));
   });
   const runs = (pool: Pool, more: object) => link("/runs", { pool: pool.pool, workspace: pool.workspace, ...more });
   return (

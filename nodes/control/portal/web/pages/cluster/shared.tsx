@@ -6,8 +6,10 @@ import {
   command,
   Empty,
   escapeInvisible,
+  Field,
   inWorkspace,
   link,
+  listCoveredWorkspaces,
   type Paged,
   type Query,
   RunLink,
@@ -20,6 +22,7 @@ import {
   Time,
   type Tone,
   useGet,
+  useLoad,
 } from "../../parts";
 
 export const NODE_TONES: Record<Schema<"NodeState">, Tone> = {
@@ -46,6 +49,12 @@ type Named = { name: string; workspace?: string | null };
 
 export function PoolLink({ name, workspace }: Named) {
   return <a href={link(route`/pools/${name}`, { workspace })}>{escapeInvisible(name)}</a>;
+}
+
+/** Asks for the workspace of something new, if the page covers several. */
+export function WorkspaceField(props: { value: string; onChange: (value: string) => void }) {
+  const names = useLoad("workspaces", listCoveredWorkspaces, { live: false }).data ?? [];
+  return names.length > 1 ? <Field label="Workspace" options={names.map((name) => [name, name])} {...props} /> : null;
 }
 
 export function NodeLink({ name, label }: Named & { label?: string | null }) {

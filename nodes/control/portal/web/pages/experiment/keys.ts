@@ -40,7 +40,7 @@ export const splitList = (text = "") =>
 /** Guesses from a metric's name whether its lowest, highest or last value matters. The guess only sets defaults. */
 export function defaultStatistic(metric: string): Statistic {
   if (hasWord(metric, "loss|logloss|error|mse|rmse|mae|perplexity|ppl|wer")) return "min";
-  return hasWord(metric, "acc|accuracy|auc|auroc|f1|r2|bleu|iou|precision|recall|reward") ? "max" : "last";
+  return hasWord(metric, "acc|accuracy|auc|auroc|f1|r2|bleu|iou|precision|recall|reward|score") ? "max" : "last";
 }
 
 /** Validation results come first, then other results, then the rest, and system metrics last. */

@@ -1,6 +1,6 @@
 // A file tree, next to a preview of the file that the URL parameter `file` names.
 import type { ComponentChildren } from "preact";
-import { useState } from "preact/hooks";
+import { useEffect, useRef, useState } from "preact/hooks";
 import {
   bytes,
   Card,
@@ -43,8 +43,14 @@ export function Files({ roots, children }: { roots: FileRoot[]; children?: Compo
   // user's session key.
   const leavesRoot = file.split("/").includes("..");
   const root = leavesRoot ? undefined : roots.find(({ key }) => file.startsWith(`${key}/`));
+  // On a narrow screen the preview is below the list, where choosing a file would seem to do nothing.
+  const panes = useRef<HTMLDivElement>(null);
+  useEffect(() => {
+    const preview = panes.current?.lastElementChild;
+    if (root && preview && preview.getBoundingClientRect().top > innerHeight * 0.8) preview.scrollIntoView();
+  }, [file]);
   return (
-    <div class="with-tree">
+    <div class="with-tree" ref={panes}>
       <Card>
         <div class="stack tree">
           {roots.map((shown) => (

@@ -7,7 +7,10 @@ import {
   duration,
   Failure,
   Field,
+  hasOtherWorkspaces,
+  inFormWords,
   inWorkspace,
+  keyInWorkspace,
   LOCAL_TIME,
   may,
   Notice,
@@ -22,6 +25,7 @@ import {
   useGet,
   usePreview,
   user,
+  useWorkspaceList,
   Warnings,
   workspace,
 } from "../../parts";
@@ -34,6 +38,17 @@ type Props = { draft?: BookingDraft; onClose: () => void };
 
 const ZONE = LOCAL_TIME.resolvedOptions().timeZone;
 
+const LABELS = {
+  gpus: "GPUs",
+  gpu_model: "GPUs",
+  pool: "Pool",
+  start: "From",
+  end: "Until",
+  reason: "Reason",
+  team: "Team",
+  users: "Users",
+};
+
 const readRules = (pool?: Pool) =>
   (pool?.tidegate as { personal_bookings?: { gpus: number; duration: number; ahead: number } } | undefined)?.personal_bookings;
 
@@ -45,44 +60,55 @@ export function BookButton() {
 }
 
 export function Book(props: Props) {
-  const where = props.draft?.gpus[0]?.workspace ?? workspace.value ?? "default";
-  const pools = useGet<Paged<Pool>>("/pools", { workspace: where }, { live: false });
+  const pools = useGet<Paged<Pool>>("/pools", { workspace: workspace.value }, { live: false });
   if (pools.error)
     return (
       <Dialog title="Book GPUs" onClose={props.onClose}>
         <Failure error={pools.error} />
       </Dialog>
     );
-  return pools.data ? <BookingForm {...props} where={where} pools={pools.data.items} /> : null;
+  return pools.data ? <BookingForm {...props} pools={pools.data.items} /> : null;
 }
 
-function fillForm(pools: Pool[], where: string, draft?: BookingDraft) {
+function fillForm(pools: Pool[], draft?: BookingDraft) {
   const pool =
-    pools.find(({ name }) => name === draft?.gpus[0]?.pool) ??
+    pools.find(({ name, workspace }) => name === draft?.gpus[0]?.pool && workspace === draft.gpus[0].workspace) ??
     pools.find(readRules) ??
     pools.find(({ gpus }) => gpus > 0) ??
     pools[0];
-  const gpus = draft?.gpus.filter((gpu) => gpu.pool === pool?.name) ?? [];
+  const gpus = draft?.gpus.filter((gpu) => gpu.pool === pool?.name && gpu.workspace === pool.workspace) ?? [];
   const model = gpus.every((gpu) => gpu.model === gpus[0]?.model) && gpus[0]?.model;
   const from = draft?.from ?? Math.ceil(Date.now() / HOUR) * HOUR;
   return {
     name: "",
-    pool: pool?.name ?? "",
+    pool: pool ? keyInWorkspace(pool) : "",
     gpus: `${model ? `${shortenModel(model)}:` : ""}${gpus.length || 1}`,
     start: toLocalInput(from),
     end: toLocalInput(draft?.until ?? from + 2 * HOUR),
-    holder: may("operator", where) && !readRules(pool) ? "users" : "me",
+    holder: may("operator", pool?.workspace) && !readRules(pool) ? "users" : "me",
     team: "",
     users: user.value?.name ?? "",
     reason: "",
   };
 }
 
-function BookingForm({ draft, onClose, where, pools }: Props & { where: string; pools: Pool[] }) {
-  const [form, bind] = useFields(() => fillForm(pools, where, draft));
-  const suggested = `${user.value?.name.replace(/[^a-z0-9]+/gi, "-")}-${form.start.slice(5).replace(/[-:]/g, "").replace("T", "-")}`;
+/** Returns a name from the user and the start, which no booking has. */
+function suggestName(start: string, taken: string[]) {
+  const stem = `${user.value?.name.replace(/[^a-z0-9]+/gi, "-")}-${start.slice(5).replace(/[-:]/g, "").replace("T", "-")}`;
+  let name = stem;
+  for (let number = 2; taken.includes(name); number++) name = `${stem}-${number}`;
+  return name;
+}
+
+function BookingForm({ draft, onClose, pools }: Props & { pools: Pool[] }) {
+  const [form, bind] = useFields(() => fillForm(pools, draft));
+  const pool = pools.find((known) => keyInWorkspace(known) === form.pool);
+  const where = pool?.workspace ?? workspace.value ?? "default";
+  const bookings = useWorkspaceList<Schema<"BookingView">>("/bookings", {}, { live: false });
+  const suggested = suggestName(form.start, bookings.data?.items.map(({ name }) => name) ?? []);
   const name = form.name.trim() || suggested;
   const { model, amount } = splitGpus(form.gpus);
+  const gpusProblem = /^[1-9]\d{0,5}$/.test(amount) ? undefined : "Enter a whole number of GPUs, such as 2 or A100:2";
   const isAboutNow = Math.abs(Date.now() - Date.parse(form.start) - 150_000) < 150_000;
   const [start, end] = [isAboutNow ? "now" : form.start.replace("T", " "), form.end.replace("T", " ")];
   const users = form.users.split(/[\s,]+/).filter(Boolean);
@@ -93,7 +119,7 @@ function BookingForm({ draft, onClose, where, pools }: Props & { where: string; 
         ? [{ team: form.team }, ["--for-team", form.team]]
         : [{ users }, ["--for-users", users.join()]];
   const body: Schema<"BookingPut"> = {
-    pool: form.pool,
+    pool: pool?.name,
     gpus: Number(amount),
     gpu_model: model,
     start,
@@ -103,13 +129,18 @@ function BookingForm({ draft, onClose, where, pools }: Props & { where: string; 
     ...holder,
   };
   const [path, scope] = [route`/bookings/${name}`, { workspace: where, time_zone: ZONE }];
-  const preview = usePreview<Schema<"BookingApplied">>(`${path}/dry-run`, body, scope);
-  const rules = readRules(pools.find((pool) => pool.name === form.pool));
+  const preview = usePreview<Schema<"BookingApplied">>(
+    gpusProblem || !bookings.data ? undefined : `${path}/dry-run`,
+    body,
+    scope,
+  );
+  const error = bookings.error ?? preview.error;
+  const rules = readRules(pool);
   const options = [
     "--name",
     name,
     "--pool",
-    form.pool,
+    pool?.name,
     "--gpus",
     form.gpus,
     ...holderOptions,
@@ -125,6 +156,7 @@ function BookingForm({ draft, onClose, where, pools }: Props & { where: string; 
       title="Book GPUs"
       label="Book"
       onClose={onClose}
+      labels={LABELS}
       disabled={!preview.data}
       commands={[command("booking", "apply", ...options, form.reason && "--reason", form.reason, ...inWorkspace(where))]}
       run={async () =>
@@ -132,8 +164,15 @@ function BookingForm({ draft, onClose, where, pools }: Props & { where: string; 
       }
     >
       <div class="fields">
-        <Field label="GPUs" placeholder="2, or A100:2" required {...bind("gpus")} />
-        <Field label="Pool" options={pools.map((pool) => [pool.name, pool.name])} {...bind("pool")} />
+        <Field label="GPUs" placeholder="2, or A100:2" required problem={gpusProblem} {...bind("gpus")} />
+        <Field
+          label="Pool"
+          options={pools.map((known) => [
+            keyInWorkspace(known),
+            hasOtherWorkspaces([known]) ? `${known.name} of ${known.workspace}` : known.name,
+          ])}
+          {...bind("pool")}
+        />
         <Field label="From" type="datetime-local" required {...bind("start")} />
         <Field label="Until" type="datetime-local" required {...bind("end")} />
         <Field label="Name" placeholder={suggested} {...bind("name")} />
@@ -158,7 +197,11 @@ function BookingForm({ draft, onClose, where, pools }: Props & { where: string; 
           counts against your quota and budget.
         </small>
       )}
-      <Show of={preview}>{(booking) => <BookingEffect booking={booking} />}</Show>
+      {error ? (
+        <Failure error={inFormWords(error, LABELS)} />
+      ) : (
+        !gpusProblem && <Show of={preview}>{(booking) => <BookingEffect booking={booking} />}</Show>
+      )}
     </Confirmation>
   );
 }
@@ -169,12 +212,12 @@ function BookingEffect({ booking }: { booking: Schema<"BookingApplied"> }) {
   const victims = stops.map((run) => `${run.name} (${run.owner})`).join(", ");
   return (
     <>
-      <Notice tone={victims ? "warn" : "good"}>
+      {effect !== "created" && <Notice tone="warn">This replaces the booking {name}. To keep that, enter another name.</Notice>}
+      <Notice tone={victims ? "warn" : effect === "created" ? "good" : "info"}>
         <Sentence
           text={`This keeps ${resources} for ${holder}, ${period}. The scheduler chooses which. ${victims ? `It may stop ${victims}.` : "It stops no run."}`}
         />
       </Notice>
-      {effect !== "created" && <Notice tone="warn">This replaces the booking {name}.</Notice>}
       <Warnings texts={booking.warnings} />
     </>
   );

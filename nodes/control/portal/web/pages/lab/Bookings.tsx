@@ -9,10 +9,10 @@ import {
   Empty,
   escapeInvisible,
   inWorkspace,
+  keyInWorkspace,
   LOCAL_TIME,
   link,
   Page,
-  type Paged,
   param,
   roleFor,
   route,
@@ -21,9 +21,9 @@ import {
   send,
   Table,
   type Tone,
-  useGet,
+  useWorkspaceList,
   Warnings,
-  workspace,
+  workspaceColumn,
 } from "../../parts";
 import { capitalize, PoolLink } from "../cluster/shared";
 import { BookButton } from "./Book";
@@ -39,7 +39,7 @@ const DATE = { weekday: "short", month: "short", day: "numeric" } as const;
 const formatWindow = ({ from, until }: BookingWindow) => LOCAL_TIME.formatRange(new Date(from), new Date(until));
 
 export function Bookings() {
-  const bookings = useGet<Paged<Booking>>("/bookings", { workspace: workspace.value }, { every: 30 });
+  const bookings = useWorkspaceList<Booking>("/bookings", {}, { every: 30 });
   const options = Object.entries(DAYS).map(([value, [, title]]): [string, string] => [value, title]);
   const example = ["--name", "demo", "--gpus", 8, "--for-team", "nlp", "--at", "friday 09:00", "--for", "4h"];
   return (
@@ -89,12 +89,13 @@ function BookingTimeline({ bookings }: { bookings: Booking[] }) {
         <div class="days">
           {ticks.map((tick) => (
             <span key={tick} style={{ left: `${toPercent(tick)}%` }}>
-              {new Date(tick).toLocaleDateString("en-US", DATE)}
+              <span class="wide-only">{new Date(tick).toLocaleDateString("en-US", DATE)}</span>
+              <span class="narrow-only">{new Date(tick).toLocaleDateString("en-US", { month: "numeric", day: "numeric" })}</span>
             </span>
           ))}
         </div>
-        {bookings.map(({ name, resources, windows, definition }) => (
-          <div key={name} class="booked">
+        {bookings.map(({ name, workspace, resources, windows, definition }) => (
+          <div key={keyInWorkspace({ name, workspace })} class="booked">
             <span>
               {name} <small class="muted">{escapeInvisible(resources)}</small>
             </span>
@@ -126,7 +127,7 @@ function BookingTimeline({ bookings }: { bookings: Booking[] }) {
 function BookingTable({ bookings }: { bookings: Booking[] }) {
   const describeTime = ({ windows: [next], definition }: Booking) =>
     next && `${formatWindow(next)}${definition.weekly ? ", weekly" : ""}`;
-  const deletion = ({ name, workspace, definition }: Booking) => (
+  const deletion = ({ name, workspace, definition, resources, holder, state, windows: [next] }: Booking) => (
     <Action
       label="Delete"
       title={`Delete ${name}`}
@@ -134,14 +135,22 @@ function BookingTable({ bookings }: { bookings: Booking[] }) {
       workspace={workspace}
       commands={[command("booking", "delete", name, ...inWorkspace(workspace))]}
       run={() => send("DELETE", route`/bookings/${name}`, undefined, { workspace })}
-    />
+    >
+      <p>
+        {state === "ended" || !next
+          ? "It has ended, so nothing is freed."
+          : escapeInvisible(
+              `This frees ${resources}, kept for ${holder}, ${formatWindow(next)}${definition.weekly ? " and in all later weeks" : ""}. No run is stopped.`,
+            )}
+      </p>
+    </Action>
   );
   return (
     <Card title="All bookings">
       <Table
         label="Bookings"
         rows={bookings}
-        rowKey={({ name }) => name}
+        rowKey={keyInWorkspace}
         columns={[
           {
             title: "Name",
@@ -154,6 +163,7 @@ function BookingTable({ bookings }: { bookings: Booking[] }) {
               </>
             ),
           },
+          workspaceColumn(bookings),
           { title: "State", minor: true, cell: ({ state }) => <Badge tone={TONES[state]}>{capitalize(state)}</Badge> },
           { title: "Pool", minor: true, cell: (booking) => <PoolLink name={booking.pool} workspace={booking.workspace} /> },
           { title: "Holds", minor: true, cell: ({ resources }) => escapeInvisible(resources) },

@@ -5,6 +5,8 @@ import {
   count,
   escapeInvisible,
   hasEnded,
+  hasOtherWorkspaces,
+  isInAllWorkspaces,
   link,
   Meter,
   may,
@@ -17,15 +19,18 @@ import {
   Time,
   useGet,
   user,
+  useWorkspaceList,
   workspace,
 } from "../../parts";
 import { capitalize, NodeLink, sum } from "../cluster/shared";
+import { formatAccount, formatLedger } from "../cluster/VmQuota";
 import {
   Cause,
   formatRunDuration,
   nameColumn,
   ON_NODES,
   Progress,
+  type RunCounts,
   type RunRow,
   runKey,
   stateColumn,
@@ -68,10 +73,13 @@ export function LabOverview() {
 function OwnRuns() {
   const scope = { workspace: workspace.value, mine: true };
   // Ask separately, so that queued runs do not hide those that are running.
-  const useOpenRuns = (state: string) =>
-    useGet<Paged<RunRow>>("/runs", { ...scope, state, details: true, limit: state === "Queued" ? 5 : 8 }, { live: 2, every: 30 });
-  const started = useOpenRuns(ON_NODES);
-  const queued = useOpenRuns("Queued").data?.items ?? [];
+  const pace = { live: 2, every: 30 };
+  const started = useGet<Paged<RunRow>>("/runs", { ...scope, state: ON_NODES, details: true, limit: 8 }, pace);
+  const oldest = useGet<Paged<RunRow>>("/runs", { ...scope, state: "Queued", details: true, sort: "submitted", limit: 50 }, pace);
+  const findStart = (run: RunRow) => run.starts_in_ms ?? Number.MAX_SAFE_INTEGER;
+  const queued = oldest.data?.items.toSorted((a, b) => findStart(a) - findStart(b)).slice(0, 5) ?? [];
+  const open = useGet<RunCounts>("/runs:counts", { ...scope, state: `Queued,${ON_NODES}` }, pace).data?.total ?? 0;
+  const hidden = started.data && oldest.data ? open - started.data.items.length - queued.length : 0;
   const hasSessionList = useNotebooks().data?.notebooks;
   const useEndedRuns = (state: string, limit: number) =>
     useGet<Paged<RunRow>>("/runs", { ...scope, state, since: "7d", last_errors: true, limit }, { live: 5 }).data?.items ?? [];
@@ -91,8 +99,8 @@ function OwnRuns() {
     <Card title="Your runs" actions={<a href={link("/runs", { owner: user.value?.name })}>View yours</a>}>
       <Show of={started}>
         {({ items }) => {
-          const open = [...items, ...queued].filter((run) => !(hasSessionList && run.command?.includes(SESSION_COMMAND)));
-          const rows = [...new Map([...open, ...ended].map((run) => [runKey(run), run])).values()];
+          const shown = [...items, ...queued].filter((run) => !(hasSessionList && run.command?.includes(SESSION_COMMAND)));
+          const rows = [...new Map([...shown, ...ended].map((run) => [runKey(run), run])).values()];
           return rows.length === 0 ? (
             <p class="muted">You have no recent runs.</p>
           ) : (
@@ -110,6 +118,9 @@ function OwnRuns() {
           );
         }}
       </Show>
+      {hidden > 0 && (
+        <a href={link("/runs", { mine: true, state: `Queued,${ON_NODES}` })}>{count(hidden)} more are queued or running</a>
+      )}
     </Card>
   );
 }
@@ -123,6 +134,42 @@ function Remainder({ text, used, of }: { text: string; used: number; of: number 
   );
 }
 
+const nameOtherWorkspace = (of: { workspace: string }) => (hasOtherWorkspaces([of]) ? ` in workspace ${of.workspace}` : "");
+const listOwnTeams = (workspace: string) => user.value?.teams?.[workspace] ?? [];
+
+function VmQuotaRemainders({ account }: { account: Schema<"QuotaView"> }) {
+  const { used, limit, allowance, spent_vcpu_hours: spent } = account;
+  const row = (taken: number, of: number, unit: string) => (
+    <Remainder
+      used={taken}
+      of={of}
+      text={`${formatAccount(account)}: ${count(Math.max(of - taken, 0))} of ${count(of)} ${unit} left (${formatLedger(account)})`}
+    />
+  );
+  return (
+    <>
+      {limit != null && row(used, limit, "vCPU")}
+      {allowance?.budget && row(spent ?? 0, allowance.budget.vcpu_hours, "vCPU-hours")}
+    </>
+  );
+}
+
+function describeFairShare({ pool, workspace, teams, gpu_models }: Schema<"PoolShareView">): string[] {
+  const own = teams.flatMap(({ team, people }) =>
+    people.flatMap(({ user: name, share }) => (name === user.value?.name ? [{ ...share, team }] : [])),
+  );
+  // The share of an idle row is what it would be if it had runs, so such rows do not add up.
+  const active = own.filter(({ running, queued }) => running + queued > 0);
+  const next = own.find(({ team }) => (team ?? undefined) === listOwnTeams(workspace)[0]) ?? own[0];
+  const entitled = active.length > 0 ? sum(active, (row) => row.fair_share?.entitled ?? 0) : (next?.fair_share?.entitled ?? 0);
+  const recent = sum(own, (row) => row.fair_share?.recent ?? 0);
+  if (gpu_models.length === 0 || entitled === 0) return [];
+  const percent = (fraction: number) => `${Math.round(100 * fraction)}%`;
+  return [
+    `Your fair share of ${pool}${nameOtherWorkspace({ workspace })} is ${percent(entitled)}, and your recent use ${percent(recent)}.`,
+  ];
+}
+
 function QuotaRemainders({ quota }: { quota: Quota }) {
   const { used, limit, budget } = quota;
   const who = quota.team ? `Team ${quota.team}: ` : quota.user || quota.each_user ? "" : "Everyone: ";
@@ -131,7 +178,7 @@ function QuotaRemainders({ quota }: { quota: Quota }) {
     <Remainder
       used={taken}
       of={of}
-      text={`${who}${count(Math.max(of - taken, 0))} of ${count(of)} ${what} left${nameScope(quota)}${more}`}
+      text={`${who}${count(Math.max(of - taken, 0))} of ${count(of)} ${what} left${nameScope(quota)}${nameOtherWorkspace(quota)}${more}`}
     />
   );
   return (
@@ -150,35 +197,34 @@ function QuotaRemainders({ quota }: { quota: Quota }) {
 }
 
 function OwnShare() {
-  const scope = { workspace: workspace.value ?? "default" };
-  const quotas = useGet<Paged<Quota>>("/run-quotas", scope, { live: 5, every: 60 });
-  const pools = useGet<Paged<Schema<"PoolShareView">>>("/shares", scope, { live: 5 }).data?.items ?? [];
-  const name = user.value?.name;
-  const teams = user.value?.teams?.[scope.workspace] ?? [];
-  const shares = pools.flatMap(({ pool, teams, gpu_models }) => {
-    const own = teams.flatMap(({ people }) =>
-      people.flatMap((person) => (person.user === name && person.share.fair_share) || []),
+  const pace = { live: 5, every: 60 };
+  const quotas = useGet<Paged<Quota>>("/run-quotas", { workspace: workspace.value }, pace);
+  const accounts = useGet<Paged<Schema<"QuotaView">>>("/quotas", {}, pace);
+  const shares =
+    useWorkspaceList<Schema<"PoolShareView">>("/shares", {}, { live: 5 }).data?.items.flatMap(describeFairShare) ?? [];
+  const limitsUser = (account: Schema<"QuotaView">) => {
+    if (account.limit == null && !account.allowance?.budget) return false;
+    if (!account.workspace) return true;
+    const isCovered = isInAllWorkspaces.value || account.workspace === (workspace.value ?? "default");
+    return isCovered && (!account.team || listOwnTeams(account.workspace).includes(account.team));
+  };
+  const listLimits = (items: Quota[], ofVms: Schema<"QuotaView">[]) => {
+    const own = items.filter((quota) => quota.user === user.value?.name);
+    const isReplaced = (quota: Quota) =>
+      own.some((other) => other.workspace === quota.workspace && scopeKey(other) === scopeKey(quota));
+    const inherited = items.filter((quota) => quota.each_user && !isReplaced(quota));
+    const shared = items.filter((quota) =>
+      quota.team ? listOwnTeams(quota.workspace).includes(quota.team) : !quota.user && !quota.each_user,
     );
-    const percent = (key: "entitled" | "recent") => Math.round(100 * sum(own, (share) => share[key]));
-    return gpu_models.length > 0 && percent("entitled") > 0
-      ? `Your fair share of ${pool} is ${percent("entitled")}%, and your recent use ${percent("recent")}%.`
-      : [];
-  });
+    const all = [
+      ...[...own, ...inherited, ...shared].map((quota, at) => <QuotaRemainders key={at} quota={quota} />),
+      ...ofVms.filter(limitsUser).map((account, at) => <VmQuotaRemainders key={`vm ${at}`} account={account} />),
+    ];
+    return all.length > 0 ? all : <p class="muted">No quota or budget limits you.</p>;
+  };
   return (
     <Card title="Your share and budget" actions={<a href={link("/share")}>Details</a>}>
-      <Show of={quotas}>
-        {({ items }) => {
-          const own = items.filter((quota) => quota.user === name);
-          const inherited = items.filter((quota) => quota.each_user && !own.some((other) => scopeKey(other) === scopeKey(quota)));
-          const shared = items.filter((quota) => (quota.team ? teams.includes(quota.team) : !quota.user && !quota.each_user));
-          const all = [...own, ...inherited, ...shared];
-          return all.length === 0 ? (
-            <p class="muted">No quota or budget limits you.</p>
-          ) : (
-            all.map((quota, at) => <QuotaRemainders key={at} quota={quota} />)
-          );
-        }}
-      </Show>
+      <Show of={quotas}>{({ items }) => <Show of={accounts}>{(ofVms) => listLimits(items, ofVms.items)}</Show>}</Show>
       {shares.length > 0 && <small>{shares.join(" ")}</small>}
     </Card>
   );

@@ -1,12 +1,14 @@
 // The quotas on what runs hold, and the form that sets one.
-import { useState } from "preact/hooks";
 import {
   ActionButton,
   Card,
   Confirmation,
+  checkWholeNumber,
   command,
   count,
+  escapeInvisible,
   Facts,
+  Failure,
   Field,
   inWorkspace,
   may,
@@ -16,10 +18,13 @@ import {
   Sentence,
   send,
   Table,
+  useEdits,
   useFields,
   useGet,
   workspace,
+  workspaceColumn,
 } from "../../parts";
+import { WorkspaceField } from "../cluster/shared";
 import { shortenModel } from "./machines";
 
 type Quota = Schema<"RunQuotaView">;
@@ -58,22 +63,34 @@ export function Limits({ quotas }: { quotas: Quota[] }) {
       <Table
         label="Quotas on runs"
         rows={quotas}
-        rowKey={(quota) => `${nameHolder(quota)} ${scopeKey(quota)}`}
+        rowKey={(quota) => `${quota.workspace} ${nameHolder(quota)} ${scopeKey(quota)}`}
         columns={[
-          { title: "Who", kind: "name", cell: nameHolder },
+          {
+            title: "Who",
+            kind: "name",
+            cell: (quota) => (
+              <>
+                {escapeInvisible(nameHolder(quota))} {quota.user && !quota.allowance && <span class="muted">(as each user)</span>}
+              </>
+            ),
+          },
+          workspaceColumn(quotas),
           { title: "Counts", kind: "text", cell: (quota) => nameUnit(quota.unit) + nameScope(quota) },
           { title: "Used", kind: "number", cell: (quota) => !quota.each_user && count(quota.used) },
           { title: "Guaranteed", kind: "number", minor: true, cell: (quota) => quota.allowance?.nominal || "" },
           { title: "Limit", kind: "number", cell: (quota) => quota.limit },
           { title: "Budget", minor: true, cell: formatBudget },
-          may("operator") && { title: "Actions", cell: (quota) => <SetQuota quotas={quotas} quota={quota} /> },
+          quotas.some((quota) => may("operator", quota.workspace)) && {
+            title: "Actions",
+            cell: (quota) => <SetQuota quota={quota} />,
+          },
         ]}
       />
     </Card>
   );
 }
 
-type Props = { quotas: Quota[]; quota?: Quota };
+type Props = { quota?: Quota };
 
 export function SetQuota(props: Props) {
   return (
@@ -81,6 +98,7 @@ export function SetQuota(props: Props) {
       label={props.quota ? "Edit" : "Set a quota"}
       look={props.quota ? undefined : "primary"}
       needs="operator"
+      workspace={props.quota?.workspace}
       dialog={(close) => <QuotaForm {...props} onClose={close} />}
     />
   );
@@ -95,8 +113,6 @@ function describeAllowance({ nominal = 0, borrowing_limit, budget }: Partial<Sch
   return parts.filter(Boolean).join(", ") || "no quota of its own";
 }
 
-type Amounts = ReturnType<typeof listAmounts>;
-
 function listAmounts(quota?: Quota) {
   return {
     limit: String(quota?.limit ?? ""),
@@ -107,9 +123,9 @@ function listAmounts(quota?: Quota) {
 }
 
 /** Lists the lab's users, teams, pools and units, for the form to offer. */
-function useKnownNames(quotas: Quota[]) {
+function useKnownNames(workspace: string, quotas: Quota[]) {
   const useItems = <Item,>(path: string, query = {}) => useGet<Paged<Item>>(path, query, { live: false }).data?.items ?? [];
-  const scope = { workspace: workspace.value ?? "default" };
+  const scope = { workspace };
   const listNames = (items: { name: string }[]) => items.map(({ name }) => name);
   const models = useItems<Schema<"PoolShareView">>("/shares", scope).flatMap((pool) => pool.gpu_models);
   const units = [
@@ -125,13 +141,16 @@ function useKnownNames(quotas: Quota[]) {
   };
 }
 
-function QuotaForm({ quotas, quota, onClose }: Props & { onClose: () => void }) {
+function QuotaForm({ quota, onClose }: Props & { onClose: () => void }) {
   const [who, bindWho] = useFields(() => ({
+    workspace: quota?.workspace ?? workspace.value ?? "default",
     unit: quota?.unit ?? "gpus",
     holder: quota?.team ? "team" : quota?.user ? "user" : quota && !quota.each_user ? "" : "each-user",
     name: quota?.team ?? quota?.user ?? "",
     pool: quota?.pool ?? "",
   }));
+  const loaded = useGet<Paged<Quota>>("/run-quotas", { workspace: who.workspace });
+  const quotas = loaded.data?.items ?? (quota ? [quota] : []);
   const isNamed = who.holder === "team" || who.holder === "user";
   const key = {
     unit: who.unit,
@@ -148,18 +167,13 @@ function QuotaForm({ quotas, quota, onClose }: Props & { onClose: () => void }) 
   const inherited = who.holder === "user" ? related.find((other) => other.each_user) : undefined;
   const before = present?.allowance ?? undefined;
   // A field that the user has not touched follows the present quota of the chosen holder.
-  const [typed, setTyped] = useState<Partial<Amounts>>({});
-  const form = { ...who, ...listAmounts(present ?? inherited), ...typed };
-  const bind = (field: keyof Amounts) => ({
-    value: form[field],
-    onChange: (text: string) => setTyped({ ...typed, [field]: text }),
-  });
-  const known = useKnownNames(quotas);
+  const [amounts, bind] = useEdits(listAmounts(present ?? inherited));
+  const form = { ...who, ...amounts };
+  const known = useKnownNames(who.workspace, quotas);
   const nominal = form.holder === "team" ? Number(form.nominal) : 0;
-  const check = (text: string) => (/^\d*$/.test(text) ? undefined : "Enter a whole number");
   const limitProblem =
-    check(form.limit) ?? (form.limit && Number(form.limit) < nominal ? "It is below the guarantee" : undefined);
-  const isValid = !(limitProblem || check(form.nominal) || check(form.hours)) && (!isNamed || !!form.name);
+    checkWholeNumber(form.limit) ?? (form.limit && Number(form.limit) < nominal ? "It is below the guarantee" : undefined);
+  const isValid = !(limitProblem || checkWholeNumber(form.nominal) || checkWholeNumber(form.hours)) && (!isNamed || !!form.name);
   const budget = form.hours ? { hours: Number(form.hours), period: form.period as Schema<"QuotaPeriod"> } : undefined;
   const isRemoved = !form.limit && !nominal && !budget && (before?.weight ?? 1) === 1;
   const allowance = isRemoved
@@ -192,7 +206,7 @@ function QuotaForm({ quotas, quota, onClose }: Props & { onClose: () => void }) 
     ...(key.except_partitions ?? []).flatMap((name) => ["--except-partition", name]),
   ];
   const exempt = related.flatMap((other) => (other.allowance?.borrowing_limit != null && other.user) || []);
-  const over = useHoldings(key, related).filter(
+  const over = useHoldings(who.workspace, key, related).filter(
     ({ holder, used, isUser }) =>
       form.limit &&
       used > Number(form.limit) &&
@@ -203,18 +217,20 @@ function QuotaForm({ quotas, quota, onClose }: Props & { onClose: () => void }) 
       title={quota ? "Edit a quota" : "Set a quota"}
       label={isRemoved && before ? "Remove the quota" : "Save"}
       onClose={onClose}
-      disabled={!isValid || (isRemoved && !before)}
+      labels={{ user: "User", team: "Team", pool: "Pool", limit: "Limit" }}
+      disabled={!loaded.data || !isValid || (isRemoved && !before)}
       commands={
-        isValid && (allowance || before) ? [command("quota", "set", form.unit, ...options, ...inWorkspace(workspace.value))] : []
+        isValid && (allowance || before) ? [command("quota", "set", form.unit, ...options, ...inWorkspace(who.workspace))] : []
       }
       run={async () => {
-        const saved = await send<Quota>("PUT", "/run-quotas", { ...key, allowance }, { workspace: workspace.value });
+        const saved = await send<Quota>("PUT", "/run-quotas", { ...key, allowance }, { workspace: who.workspace });
         return [`The quota is ${isRemoved ? "removed" : "saved"}`, ...(saved.warnings ?? [])].join("\n");
       }}
     >
       <div class="fields">
         {!quota && (
           <>
+            <WorkspaceField {...bindWho("workspace")} />
             <Field
               label="For"
               options={[
@@ -239,11 +255,12 @@ function QuotaForm({ quotas, quota, onClose }: Props & { onClose: () => void }) 
         )}
         <Field label="Limit" placeholder="None" problem={limitProblem} {...bind("limit")} />
         {form.holder === "team" && (
-          <Field label="Guaranteed" placeholder="0" problem={check(form.nominal)} {...bind("nominal")} />
+          <Field label="Guaranteed" placeholder="0" problem={checkWholeNumber(form.nominal)} {...bind("nominal")} />
         )}
-        <Field label="Budget, in hours" placeholder="None" problem={check(form.hours)} {...bind("hours")} />
+        <Field label="Budget, in hours" placeholder="None" problem={checkWholeNumber(form.hours)} {...bind("hours")} />
         {budget && <Field label="Per" options={["day", "week", "month"].map((period) => [period, period])} {...bind("period")} />}
       </div>
+      {loaded.error && <Failure error={loaded.error} retry={loaded.reload} />}
       {isValid && (
         <Facts
           items={[
@@ -268,8 +285,8 @@ function QuotaForm({ quotas, quota, onClose }: Props & { onClose: () => void }) 
 }
 
 /** Lists what teams and users hold of a unit. Before a first quota counts it, only the shares of the pools know. */
-function useHoldings(key: Scope & Pick<Quota, "unit">, related: Quota[]) {
-  const pools = useGet<Paged<Schema<"PoolShareView">>>("/shares", { workspace: workspace.value }, { live: 5 }).data?.items ?? [];
+function useHoldings(workspace: string, key: Scope & Pick<Quota, "unit">, related: Quota[]) {
+  const pools = useGet<Paged<Schema<"PoolShareView">>>("/shares", { workspace }, { live: 5 }).data?.items ?? [];
   const field = ({ gpus: "gpus", vcpus: "vcpu", runs: "running" } as const)[key.unit];
   const holdings = new Map<string, { holder: string; used: number; isUser: boolean }>();
   const add = (who: Partial<Quota>, amount: number) => {

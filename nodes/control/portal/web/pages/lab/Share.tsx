@@ -4,15 +4,14 @@ import {
   count,
   Empty,
   escapeInvisible,
+  hasOtherWorkspaces,
   link,
   Meter,
   Page,
-  type Paged,
   type Schema,
   Show,
   Table,
-  useGet,
-  workspace,
+  useWorkspaceList,
 } from "../../parts";
 
 type Pool = Schema<"PoolShareView">;
@@ -23,14 +22,14 @@ const percent = (fraction?: number) => (fraction == null ? "" : `${Math.round(10
 const isOfGpus = (quota: Quota) => quota.unit === "gpus" && !quota.class && !quota.partition;
 
 export function Share() {
-  const pools = useGet<Paged<Pool>>("/shares", { workspace: workspace.value }, { live: 2 });
+  const pools = useWorkspaceList<Pool>("/shares", {}, { live: 2 });
   return (
     <Page title="Share" about="Who holds how many GPUs, each person's share and limits, and what is free.">
       <Show of={pools}>
         {({ items }) => {
           const shown = items.filter((pool) => pool.gpu_models.length + pool.teams.length > 0);
           return shown.length > 0 ? (
-            shown.map((pool) => <PoolCard key={pool.pool} pool={pool} />)
+            shown.map((pool) => <PoolCard key={`${pool.workspace}/${pool.pool}`} pool={pool} />)
           ) : (
             <Card>
               <Empty title="No pool has GPUs or runs" commands={["tidegate token create --for worker --pool lab"]}>
@@ -46,7 +45,7 @@ export function Share() {
 
 function PoolCard({ pool }: { pool: Pool }) {
   return (
-    <Card title={`Pool ${pool.pool}`}>
+    <Card title={`Pool ${pool.pool}${hasOtherWorkspaces([pool]) ? ` of ${pool.workspace}` : ""}`}>
       {pool.gpu_models.length > 0 && (
         <Table
           label={`GPUs of ${pool.pool}`}
@@ -84,7 +83,7 @@ function People({ pool }: { pool: Pool }) {
     rows.some(cell) && { title, kind, cell, minor: !["Limit", "Fair share"].includes(title) };
   const formatName = ({ team, user }: Row) =>
     user ? (
-      <a class={`level-${+hasTeams}`} href={link("/runs", { pool: pool.pool, owner: user })}>
+      <a class={`level-${+hasTeams}`} href={link("/runs", { pool: pool.pool, owner: user, workspace: pool.workspace })}>
         {escapeInvisible(user)}
       </a>
     ) : (

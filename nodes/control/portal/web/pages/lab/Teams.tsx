@@ -7,6 +7,7 @@ import {
   Empty,
   Field,
   inWorkspace,
+  keyInWorkspace,
   may,
   Notice,
   Page,
@@ -19,20 +20,24 @@ import {
   Table,
   useFields,
   useGet,
+  useWorkspaceList,
   workspace,
+  workspaceColumn,
 } from "../../parts";
+import { WorkspaceField } from "../cluster/shared";
 
 type Team = Schema<"TeamView">;
 
 export function Teams() {
-  const loaded = useGet<Paged<Team>>("/teams", { workspace: workspace.value });
+  const loaded = useWorkspaceList<Team>("/teams");
   const teams = loaded.data?.items ?? [];
   const button = (label: string, team?: Team) => (
     <ActionButton
       label={label}
       look={team ? undefined : "primary"}
       needs="operator"
-      dialog={(close) => <MemberForm teams={teams} removesFrom={team} onClose={close} />}
+      workspace={team?.workspace}
+      dialog={(close) => <MemberForm allTeams={teams} removesFrom={team} onClose={close} />}
     />
   );
   return (
@@ -50,16 +55,17 @@ export function Teams() {
               <Table
                 label="Teams"
                 rows={teams}
-                rowKey={({ name }) => name}
+                rowKey={keyInWorkspace}
                 columns={[
                   { title: "Team", kind: "name", cell: ({ name }) => name },
+                  workspaceColumn(teams),
                   { title: "Members", kind: "text", cell: ({ members }) => members.join(", ") },
                   {
                     title: "Open to",
                     minor: true,
                     cell: ({ closed }) => (closed ? "Members" : "Members, and users without a team"),
                   },
-                  may("operator") && {
+                  teams.some((team) => may("operator", team.workspace)) && {
                     title: "Actions",
                     cell: (team) => team.members.length > 0 && button("Remove a user", team),
                   },
@@ -87,11 +93,16 @@ function describeJoining(name: string, team: string, teams: Team[], own: string[
   return `${created}${name} can use the quota and bookings of ${team}. Their new runs that name no team ${change}.`;
 }
 
-function MemberForm({ teams, removesFrom, onClose }: { teams: Team[]; removesFrom?: Team; onClose: () => void }) {
-  const [form, bind] = useFields(() => ({ user: removesFrom?.members[0] ?? "", team: removesFrom?.name ?? "" }));
+function MemberForm({ allTeams, removesFrom, onClose }: { allTeams: Team[]; removesFrom?: Team; onClose: () => void }) {
+  const [form, bind] = useFields(() => ({
+    user: removesFrom?.members[0] ?? "",
+    team: removesFrom?.name ?? "",
+    workspace: removesFrom?.workspace ?? workspace.value ?? "default",
+  }));
+  const teams = allTeams.filter((team) => team.workspace === form.workspace);
   const users = useGet<Paged<Schema<"UserView">>>("/users", {}, { live: false }).data?.items ?? [];
   const declared = teams.filter(({ members }) => members.includes(form.user)).map(({ name }) => name);
-  const own = users.find(({ name }) => name === form.user)?.teams?.[workspace.value ?? "default"] ?? declared;
+  const own = users.find(({ name }) => name === form.user)?.teams?.[form.workspace] ?? declared;
   const verb = removesFrom ? "remove" : "add";
   const isComplete = !!(form.user && form.team);
   const effect = removesFrom
@@ -103,9 +114,9 @@ function MemberForm({ teams, removesFrom, onClose }: { teams: Team[]; removesFro
       label={removesFrom ? "Remove" : "Add"}
       onClose={onClose}
       disabled={!isComplete}
-      commands={isComplete ? [command("team", "set", form.team, `--${verb}`, form.user, ...inWorkspace(workspace.value))] : []}
+      commands={isComplete ? [command("team", "set", form.team, `--${verb}`, form.user, ...inWorkspace(form.workspace))] : []}
       run={async () => {
-        const team = await send<Team>("PUT", route`/teams/${form.team}`, { [verb]: [form.user] }, { workspace: workspace.value });
+        const team = await send<Team>("PUT", route`/teams/${form.team}`, { [verb]: [form.user] }, { workspace: form.workspace });
         return [`${form.user} ${removesFrom ? "has left" : "is in"} team ${team.name}`, ...(team.warnings ?? [])].join("\n");
       }}
     >
@@ -114,6 +125,7 @@ function MemberForm({ teams, removesFrom, onClose }: { teams: Team[]; removesFro
           <Field label="User" options={removesFrom.members.map((name) => [name, name])} {...bind("user")} />
         ) : (
           <>
+            <WorkspaceField {...bind("workspace")} />
             <Field label="User" suggestions={users.map(({ name }) => name)} {...bind("user")} />
             <Field label="Team" suggestions={teams.map(({ name }) => name)} {...bind("team")} />
           </>

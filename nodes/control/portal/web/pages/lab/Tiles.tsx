@@ -30,9 +30,11 @@ import {
 import { capitalize, NodeLink, PoolLink, RunLinks, sum } from "../cluster/shared";
 import {
   findBooking,
+  findNextBooking,
   findRelease,
   type Gpu,
   groupByMachine,
+  HOUR,
   isIdle,
   listOwners,
   type Machine,
@@ -73,7 +75,13 @@ export function FreeGpus({ gpus }: { gpus: Gpu[] }) {
         const free = sum(all, (gpu) => gpu.free);
         const booked = sum(all, (gpu) => (findBooking(gpu, now) ? gpu.free : 0));
         const next = Math.min(...all.map((gpu) => findRelease(gpu, now)).filter((at) => at > now));
-        const notes = [booked > 0 && `${count(booked)} of them booked`, next < Infinity && `next ${formatRelease(next, now)}`];
+        // A long run cannot start on a free GPU that a booking needs soon.
+        const bookedFrom = Math.min(...all.flatMap((gpu) => (gpu.free > 0 ? findNextBooking(gpu, now)?.from : undefined) ?? []));
+        const notes = [
+          booked > 0 && `${count(booked)} of them booked`,
+          bookedFrom < now + 24 * HOUR && `a booking ${formatRelease(bookedFrom, now)}`,
+          next < Infinity && `next ${formatRelease(next, now)}`,
+        ];
         return (
           <Stat
             key={model}
@@ -116,9 +124,9 @@ export function Tiles({ machines }: { machines: Machine[] }) {
 
 function Tile({ gpu, isDense, onClick }: { gpu: Gpu; isDense: boolean; onClick: () => void }) {
   const booking = findBooking(gpu, Date.now());
-  const heading = escapeInvisible(
-    gpu.state === "busy" ? listOwners(gpu) : gpu.state === "free" && booking ? "Booked" : capitalize(gpu.state),
-  );
+  // "Unavailable" does not fit the tile of a phone.
+  const state = gpu.state === "unavailable" ? "Offline" : capitalize(gpu.state);
+  const heading = escapeInvisible(gpu.state === "busy" ? listOwners(gpu) : gpu.state === "free" && booking ? "Booked" : state);
   const runs = gpu.holders.map(({ run }) => run).join(", ");
   const detail = escapeInvisible(runs || (booking ? booking.holder : (gpu.reason ?? "")));
   const load = isIdle(gpu) ? "idle" : gpu.state !== "free" && gpu.load_percent != null && `${gpu.load_percent}%`;

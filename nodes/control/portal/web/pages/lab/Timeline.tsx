@@ -1,6 +1,6 @@
 // The timeline of GPUs. Facts are solid and estimates are hatched or dashed. Only the machines in view are drawn.
 import { useState } from "preact/hooks";
-import { clock, colour, escapeInvisible, LOCAL_TIME, plural, RunLink } from "../../parts";
+import { clock, colour, escapeInvisible, LOCAL_TIME, link, plural, RunLink } from "../../parts";
 import type { BookingDraft } from "./Book";
 import { HOUR, isBooking, isInService, type Machine, type Span, splitAdjacent } from "./machines";
 
@@ -184,7 +184,9 @@ export function Timeline({
         ) : chosen ? (
           <>
             {describe(chosen.span)}.{" "}
-            {!isBooking(chosen.span) && (
+            {isBooking(chosen.span) ? (
+              <a href={link("/bookings", { workspace: chosen.workspace })}>View or delete the booking</a>
+            ) : (
               <RunLink name={chosen.span.name} workspace={chosen.workspace}>
                 Open the run
               </RunLink>

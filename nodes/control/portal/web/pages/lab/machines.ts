@@ -37,12 +37,15 @@ export const isBooking = (span: Span) => span.kind === "booked" || span.kind ===
 export const isInService = (gpu: Gpu) => gpu.state === "free" || gpu.state === "busy";
 export const findBooking = (gpu: Gpu, now: number) =>
   gpu.spans.find((span) => isBooking(span) && span.from <= now && now < span.until);
+export const findNextBooking = (gpu: Gpu, now: number) => gpu.spans.find((span) => isBooking(span) && span.from > now);
 export const listOwners = (gpu: Gpu) => [...new Set(gpu.holders.map((holder) => holder.owner))].join(", ");
 export const shortenModel = (model?: string | null) => model?.replace(/^(NVIDIA|AMD) (GeForce |Instinct )?/, "") ?? "GPU";
 
 /** Returns when no run, expected run or booking holds the GPU any more. The result is infinite if that is unknown. */
 export function findRelease(gpu: Gpu, now: number): number {
-  if (!isInService(gpu)) return Infinity;
+  // Of all outages, only a maintenance has a known end.
+  const isInMaintenance = gpu.state === "unavailable" && findBooking(gpu, now)?.kind === "maintenance";
+  if (!isInService(gpu) && !isInMaintenance) return Infinity;
   const holding = gpu.spans.filter((span) => span.kind !== "ended");
   return holding.reduce((end, span) => (span.from <= end + HANDOVER ? Math.max(end, span.until) : end), now);
 }

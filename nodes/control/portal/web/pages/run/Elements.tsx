@@ -165,14 +165,12 @@ function Causes({ run, summary }: Props & { summary: Summary }) {
         { elements },
         { workspace: run.workspace },
       );
-      if (response.refused?.length)
-        throw new ApiError(
-          409,
-          response.refused
-            .slice(0, 20)
-            .map(({ name, detail }) => `${name}: ${detail}`)
-            .join("\n"),
-        );
+      const refusals = response.refused.slice(0, 20).map(({ name, detail }) => `${name}: ${detail}`);
+      const done = `${plural(response.elements, "element")} queued again`;
+      if (refusals.length === 0) return done;
+      const text = [`${done}; ${count(response.refused.length)} refused:`, ...refusals].join("\n");
+      if (response.elements === 0) throw new ApiError(409, text);
+      return { text, tone: "warn" };
     };
     const args = ["run", "retry", run.name, ...inWorkspace(run.workspace)];
     const line =

@@ -50,7 +50,7 @@ export function LastLines({ run }: { run: Details }) {
       {({ stream, text }) => (
         <Card
           title={text ? `Last lines of ${stream}` : "Last lines"}
-          actions={<a href={linkWithParams({ tab: "logs" })}>View full log</a>}
+          actions={<a href={linkWithParams({ tab: "logs", attempt: undefined })}>View full log</a>}
         >
           {text ? <OutputBox label={`Last lines of ${stream}`} text={text} /> : <p class="muted">No output.</p>}
         </Card>

@@ -26,16 +26,33 @@ import { type AnyRun, isJob } from "./run-files";
 type TagMap = Record<string, string | null>;
 
 export function Keep({ run }: { run: Schema<"RunDetails"> }) {
-  const [span, setSpan] = useState("forever");
-  const [date, setDate] = useState("");
+  return (
+    <ActionButton
+      label="Keep"
+      needs={roleFor(run)}
+      workspace={run.workspace}
+      dialog={(close) => <KeepDialog run={run} onClose={close} />}
+    />
+  );
+}
+
+/** Returns the last day on which the run is kept, unless that is for ever. A date is kept until its end in UTC. */
+function findLastDay({ keep_until }: Schema<"RunDetails">) {
+  return keep_until && !keep_until.startsWith("9999") ? new Date(Date.parse(keep_until) - 1).toISOString().slice(0, 10) : "";
+}
+
+function KeepDialog({ run, onClose }: { run: Schema<"RunDetails">; onClose: () => void }) {
+  const [date, setDate] = useState(findLastDay(run));
+  const [span, setSpan] = useState(date ? "until" : "forever");
   const wanted = { until: span === "until" ? date : undefined, no_longer: span === "default" };
   const options = [span === "until" && "--until", wanted.until, wanted.no_longer && "--no-longer"];
   return (
-    <Action
-      label="Keep"
+    <Confirmation
+      label={`Keep ${run.name}`}
       title={`Keep ${run.name}`}
-      needs={roleFor(run)}
-      workspace={run.workspace}
+      labels={{ until: "Date" }}
+      disabled={span === "until" && date === findLastDay(run)}
+      onClose={onClose}
       commands={[command("run", "keep", run.name, ...options, ...inWorkspace(run.workspace))]}
       run={() => send("POST", route`/runs/${run.name}/keep`, wanted, { workspace: run.workspace })}
     >
@@ -50,7 +67,7 @@ export function Keep({ run }: { run: Schema<"RunDetails"> }) {
         ]}
       />
       {span === "until" && <Field label="Date" type="date" required value={date} onChange={setDate} />}
-    </Action>
+    </Confirmation>
   );
 }
 

@@ -16,6 +16,8 @@ import {
   useLoad,
 } from "../../parts";
 import { capitalize } from "../cluster/shared";
+import { SESSION_COMMAND } from "../start/OpenLinks";
+import { flatten } from "./cells";
 import { parseIndices } from "./indices";
 import { OutputBox } from "./LastLines";
 
@@ -77,14 +79,10 @@ function translate(kind: string, run: Details): ComponentChildren {
   const again = <a href={link("/submit", { like: run.name, workspace: run.workspace })}>Run it again</a>;
   if (run.steps != null && kind !== "retry") return undefined;
   if (kind === "memory") return <>It needs more memory. {again} from the start, with a larger value under Memory.</>;
+  if (kind === "time" && flatten(run.job).command?.includes(SESSION_COMMAND))
+    return "The session has reached its time limit. Click Continue with its files, and choose a longer one.";
   if (kind === "time") return <>It needs more time. {again} from the start, with a longer time limit.</>;
-  if (kind === "packages")
-    return (
-      <>
-        It lacks a package. In <a href={link("/start", { tool: "command" })}>Start work</a>, choose the environment Python
-        packages, and name it.
-      </>
-    );
+  if (kind === "packages") return <>It lacks a package. {again}, and name all that it needs under Python packages.</>;
   if (kind === "cancel") return "The other elements go on. If they would fail too, click Cancel above.";
   if (kind !== "retry") return undefined;
   if (run.state === "Canceled") return "Retry the run that it depends on, and then click Retry in place.";

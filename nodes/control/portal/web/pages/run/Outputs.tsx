@@ -17,10 +17,11 @@ export function Outputs({ run }: { run: AnyRun }) {
     ...(attempt ? ["--attempt", attempt] : []),
     ...inWorkspace(run.workspace),
   ];
-  const others = found.data?.list?.other_attempts ?? [];
+  const others = [...new Set([...(found.data?.list?.other_attempts ?? []), ...(attempt ? [Number(attempt)] : [])])];
+  others.sort((one, other) => one - other);
   return (
     <>
-      {(others.length > 0 || attempt) && (
+      {others.length > 0 && (
         <div class="row muted">
           <Choice
             name="attempt"

@@ -40,13 +40,13 @@ import { useModelLinks, useResultRuns } from "./Register";
 import { Saves } from "./Saves";
 import { Stall } from "./Stall";
 import { Steps } from "./Steps";
-import { Why } from "./Why";
 
 type Props = { run: Schema<"RunDetails"> };
 
 const Outcome = lazyView("Outcome");
 const SessionCard = lazyView("SessionCard");
 const Sweep = lazyView("Sweep");
+const Why = lazyView("Why");
 
 export function Overview({ run }: Props) {
   const kind = flatten(run.job).type;
@@ -62,7 +62,7 @@ export function Overview({ run }: Props) {
       {hasFailures && <Outcome run={run} />}
       {isSession && !hasEnded(run.state) && <SessionCard run={run} />}
       <Stall run={run} />
-      {run.notes.map((note) => (
+      {[...new Set(run.notes)].map((note) => (
         <Notice key={note}>
           <Sentence text={note} />
         </Notice>
@@ -208,6 +208,7 @@ function About({ run }: Props) {
   // The record of the submitting shell only serves the advice after a failure.
   const properties = Object.entries(run.properties).filter(([key]) => !key.startsWith("tidegate.shell."));
   const endpoint = run.tags["tidegate.endpoint"];
+  const schedule = run.tags["tidegate.schedule"];
   const timeLimit = run.timeout ?? Number(job["limits.timeout"]);
   const node = need.gpus > 0 || need.whole_node ? run.attempts.at(-1)?.node : undefined;
   const gpus =
@@ -248,6 +249,7 @@ function About({ run }: Props) {
           ["Endpoint", endpoint && <a href={link(route`/endpoints/${endpoint}`)}>{escapeInvisible(endpoint)}</a>],
           ["Command", job.command && <pre>{escapeInvisible(job.command)}</pre>],
           ["Inputs", inputs.length > 0 && <Tags tags={Object.fromEntries(inputs)} />],
+          ["Schedule", schedule && <a href={link(route`/schedules/${schedule}`)}>{escapeInvisible(schedule)}</a>],
           ["Experiment", listed("experiment", run.experiment)],
           ["Pool", run.pool && <a href={link(route`/pools/${run.pool}`)}>{run.pool}</a>],
           ["Team", listed("team", run.team)],

@@ -22,6 +22,8 @@ import {
   useLoad,
 } from "../../parts";
 import type { FileEntry } from "../files/Files";
+import { SESSION_COMMAND } from "../start/OpenLinks";
+import { flatten } from "./cells";
 import { type AnyRun, fetchDirectories, findBestTrial, isJob } from "./run-files";
 
 const MAX_CHOICES = 300;
@@ -61,13 +63,27 @@ async function fetchChoices(run: AnyRun, signal: AbortSignal) {
   return (await Promise.all(lists)).flat().sort((left, right) => left.rank - right.rank);
 }
 
+const SESSION_PATH = "File or directory of the session";
+
+/** The files of a session are no output, but are stored as its checkpoint. */
+function findInSession(session: string, typed: string) {
+  const path = typed.trim().replace(/^[~.]\//, "");
+  return {
+    address: `azureml://jobs/${session}/outputs/checkpoint/paths/${path}`,
+    args: [path, "--run", session, "--output-name", "checkpoint"],
+  };
+}
+
 function RegisterDialog({ run, onClose }: { run: AnyRun; onClose: () => void }) {
   const scope = { workspace: run.workspace };
   const [name, setName] = useState("");
   const [key, setKey] = useState<string>();
   const choices = useLoad(run.name, (signal) => fetchChoices(run, signal), { live: false });
   const models = useGet<Paged<Schema<"AssetView">>>("/models", scope, { live: false }).data?.items.filter(({ latest }) => latest);
-  const chosen = choices.data?.find((choice) => choice.key === key) ?? choices.data?.[0];
+  const [typedPath, setTypedPath] = useState("");
+  const isSession = isJob(run) && !!flatten(run.job).command?.includes(SESSION_COMMAND);
+  const listed = choices.data?.find((choice) => choice.key === key) ?? choices.data?.[0];
+  const chosen = isSession && typedPath.trim() ? findInSession(run.name, typedPath) : listed;
   const known = models?.find((model) => model.name === name);
   const register = async () => {
     const { version } = await send<Schema<"AssetView">>(
@@ -85,6 +101,7 @@ function RegisterDialog({ run, onClose }: { run: AnyRun; onClose: () => void }) 
     <Confirmation
       title="Register a model"
       label="Register"
+      labels={{ path: isSession ? SESSION_PATH : "Files" }}
       disabled={!chosen}
       run={register}
       onClose={onClose}
@@ -98,21 +115,27 @@ function RegisterDialog({ run, onClose }: { run: AnyRun; onClose: () => void }) 
       )}
       <Show of={choices}>
         {(all) =>
-          chosen ? (
+          listed ? (
             <>
               <Field
                 label="Files"
-                value={chosen.key}
+                value={listed.key}
                 onChange={setKey}
                 options={all.slice(0, MAX_CHOICES).map((choice) => [choice.key, choice.title])}
               />
               {all.length > MAX_CHOICES && <small>To register a file that is not listed, open it under Outputs first.</small>}
             </>
           ) : (
-            <Notice tone="warn">This run has no outputs or artifacts to register.</Notice>
+            !isSession && <Notice tone="warn">This run has no outputs or artifacts to register.</Notice>
           )
         }
       </Show>
+      {isSession && (
+        <>
+          <Field label={SESSION_PATH} placeholder="Such as thesis/model" value={typedPath} onChange={setTypedPath} />
+          <small>The model gets these files as the session last stored them, and the readers of the workspace can see it.</small>
+        </>
+      )}
     </Confirmation>
   );
 }

@@ -1,16 +1,17 @@
 // The card that lists the kept saves of a run's checkpoint directory.
 import { bytes, Card, count, hasEnded, route, type Schema, Sentence, Show, Table, Time, useGet } from "../../parts";
+import { parseIndices } from "./indices";
 
 export function Saves({ run }: { run: Schema<"RunDetails"> }) {
   const isArray = run.count > 1 && !run.gang;
   const saves = useGet<Schema<"SaveList">>(
     run.save_count === 0 && !run.gang ? undefined : route`/runs/${run.name}/saves`,
-    { workspace: run.workspace },
+    { workspace: run.workspace, element: isArray ? run.element : undefined },
     { live: 10, every: hasEnded(run.state) ? undefined : 10 },
   );
   if (!saves.data?.items.length && !saves.error) return null;
   return (
-    <Card title={isArray ? "Saves of the first element" : "Saves"}>
+    <Card title={isArray ? `Saves of element ${parseIndices(run).index(run.element)}` : "Saves"}>
       <Show of={saves}>
         {({ items, notes }) => (
           <>

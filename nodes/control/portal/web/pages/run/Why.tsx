@@ -7,6 +7,7 @@ import {
   duration,
   Equivalent,
   get,
+  go,
   LOCAL_TIME,
   link,
   RunLink,
@@ -17,7 +18,7 @@ import {
   Time,
   useLoad,
 } from "../../parts";
-import { combineRemedies, findRemedy, type Run } from "./remedies";
+import { combineRemedies, findRemedy, type Remedy, type Run } from "./remedies";
 
 export function Why({ run }: { run: Schema<"RunDetails"> }) {
   // An explanation runs several simulations of the cluster, so it is not refetched on every change.
@@ -87,16 +88,23 @@ export function Runs({ before, names }: { before: string; names?: string[] }) {
 /** Without `run`, it is the preview of one that has not been submitted, and nothing can be done from here. */
 export function Advice({ advice, run, done }: { advice: Schema<"AdviceView">; run?: Run; done?: () => void }) {
   const { estimate, position, reasons, suggestions = [] } = advice;
-  const applyButton = (remedy: ReturnType<typeof findRemedy>, commands?: string[]) =>
-    remedy && (
-      <Action
-        {...remedy}
-        label="Apply"
-        look="primary"
-        commands={commands ?? remedy.commands}
-        run={() => remedy.run().then(done)}
-      />
+  const applyButton = (remedy?: Remedy) => {
+    if (!remedy || !run) return null;
+    const apply = async () => {
+      await remedy.run();
+      if (remedy.successor) go(link(route`/runs/${remedy.successor}`, { workspace: run.workspace }));
+      else done?.();
+    };
+    return (
+      <Action {...remedy} label="Apply" look="primary" run={apply}>
+        {remedy.successor && (
+          <p>
+            This cancels {run.name}, and submits its job again as {remedy.successor}.
+          </p>
+        )}
+      </Action>
     );
+  };
   // If the start time is unknown, lead with the reasons instead of the estimate.
   const isKnown = estimate?.p50_ms != null && (estimate.latest_ms != null || !estimate.depends_on?.length);
   const sentence = <Sentence text={capitalize(estimate?.text ?? "")} />;
@@ -147,22 +155,26 @@ export function Advice({ advice, run, done }: { advice: Schema<"AdviceView">; ru
       )}
       {!isKnown && when}
       {suggestions.length > 0 && <h3>How to start it sooner</h3>}
-      {suggestions.map(({ text, commands, starts_in_ms, stops, delays, changes }) => (
-        <div key={text} class="suggestion stack">
-          <div class="row spread">
-            <span>
-              <Sentence text={capitalize(text)} />
-              <span class="muted">
-                . It then starts {starts_in_ms < 1000 ? "at once" : `in about ${duration(starts_in_ms / 1000)}`}.
+      {suggestions.map((suggestion) => {
+        const { text, commands, starts_in_ms, stops, delays, changes } = suggestion;
+        // A suggestion to wait has the time in its own sentence.
+        const isWait = changes.every(({ change }) => change === "wait");
+        const start = starts_in_ms < 1000 ? "at once" : `in about ${duration(starts_in_ms / 1000)}`;
+        return (
+          <div key={text} class="suggestion stack">
+            <div class="row spread">
+              <span>
+                <Sentence text={capitalize(text)} />
+                <span class="muted">.{!isWait && ` It then starts ${start}.`}</span>
               </span>
-            </span>
-            {run && !stops?.length && applyButton(combineRemedies(changes, run, capitalize(text)), commands)}
+              {run && !stops?.length && applyButton(combineRemedies(suggestion, run, capitalize(text)))}
+            </div>
+            <Runs before="It would preempt" names={stops} />
+            <Runs before="It would delay" names={delays} />
+            <Equivalent commands={commands} />
           </div>
-          <Runs before="It would preempt" names={stops} />
-          <Runs before="It would delay" names={delays} />
-          <Equivalent commands={commands} />
-        </div>
-      ))}
+        );
+      })}
     </>
   );
 }

@@ -49,9 +49,24 @@ export function formatTime(seconds: number): string {
   );
 }
 
+/** The inverse of `formatTime`. */
+export function parseTime(text: string): number {
+  const units: Record<string, number> = { d: 86400, h: 3600, m: 60, s: 1 };
+  return [...text.matchAll(/(\d+) ?([dhms])/g)].reduce(
+    (sum, [, amount, unit = ""]) => sum + Number(amount) * (units[unit] ?? 0),
+    0,
+  );
+}
+
 /** Returns the changes for an edited field. GPUs and the time limit take what the options of `submit` take. */
 export function formatChanges(key: string, before: unknown, typed: string): string[] {
   if (key !== "resources.gpus") return [formatChange(key, before, key === "limits.timeout" ? normalizeTime(typed) : typed)];
   const { model, amount } = splitGpus(typed);
   return [formatChange(key, before, amount), ...(model ? [formatChange("tidegate.require.gpu", "", model)] : [])];
+}
+
+/** Returns the environment of a job that has only the Python packages in `typed`. */
+export function buildPackageEnvironment(typed: string) {
+  const pip = typed.split(/\s+/).filter(Boolean);
+  return { conda_file: { dependencies: ["python", "pip", { pip }] }, tags: { tidegate_allow_venv: "yes" } };
 }

@@ -2,6 +2,7 @@
 import { useState } from "preact/hooks";
 import {
   ActionButton,
+  ApiError,
   Confirmation,
   command,
   Failure,
@@ -11,15 +12,17 @@ import {
   inWorkspace,
   isJson,
   link,
+  may,
   Notice,
   type Paged,
   parseExact,
+  roleFor,
   route,
   type Schema,
   send,
   useGet,
 } from "../../parts";
-import { flatten } from "../run/cells";
+import { mainDeployment, useModelChange } from "./model-change";
 
 type Version = Schema<"ModelView">;
 type Endpoint = Schema<"EndpointStatus">;
@@ -40,15 +43,21 @@ const DEFAULTS = {
   min: "0",
   max: "1",
 };
+const LABELS = {
+  compute: "Pool",
+  environment: "Environment",
+  "code_configuration.scoring_script": "Script",
+  "tidegate.command": "Command",
+  "scale_settings.min_instances": "Min instances",
+  "scale_settings.max_instances": "Max instances",
+  "resources.cpus": "vCPU",
+  "resources.memory": "Memory",
+  "resources.gpus": "GPUs",
+};
 type Settings = typeof DEFAULTS;
 
 const modelDefinition = (model: Version) => model.definition ?? {};
 const referenceTo = (model: Version) => `azureml:${model.name}:${model.version}`;
-
-/** The deployment that gets the most traffic. */
-export function mainDeployment({ deployments, traffic }: Endpoint) {
-  return deployments.toSorted((left, right) => (traffic[right.name] ?? 0) - (traffic[left.name] ?? 0))[0];
-}
 
 export function Deploy({ model }: { model: Version }) {
   return (
@@ -66,24 +75,31 @@ function DeployDialog({ model, onClose }: { model: Version; onClose: () => void 
   const id = `${model.name}:${model.version}`;
   const [name, setName] = useState(model.name.replace(/\W/g, "-").slice(0, 64));
   const [settings, setSettings] = useState({ ...DEFAULTS, server: listServers(model)[0]?.[0] ?? "" });
-  const endpoints = useGet<Paged<Endpoint>>("/endpoints:status", scope);
+  const endpoints = useGet<Paged<Endpoint>>("/endpoints:status", scope, { live: false });
   const known = endpoints.data?.items.find((endpoint) => endpoint.name === name);
   const replaced = known && mainDeployment(known);
+  const replacement = useModelChange(known, replaced?.name, model);
+  const isAllowed = !known || may(roleFor(known), model.workspace);
   const deploy = async () => {
-    if (replaced) await replaceModel(model, `${name}.${replaced.name}`);
+    if (replaced) await replacement.send?.();
     else await createDeployment(model, name, settings, known);
     go(link(route`/endpoints/${name}`, scope));
     return `Deploying ${id} to ${name}`;
   };
-  const options = replaced ? ["--deployment", replaced.name] : formatOptions(settings);
+  const options = formatOptions(settings);
+  const creation = options
+    ? [command("deploy", id, "--name", name, ...options, "--no-key", ...inWorkspace(model.workspace))]
+    : [];
+  const error = endpoints.error ?? replacement.error;
   return (
     <Confirmation
       title={`Deploy ${id}`}
       label={replaced ? "Replace the model" : "Deploy"}
-      disabled={!endpoints.data}
+      labels={LABELS}
+      disabled={!endpoints.data || !isAllowed || (!!replaced && !replacement.send)}
       run={deploy}
       onClose={onClose}
-      commands={options ? [command("deploy", id, "--name", name, ...options, ...inWorkspace(model.workspace))] : []}
+      commands={replaced ? replacement.commands : creation}
     >
       <Field
         label="Endpoint"
@@ -92,8 +108,12 @@ function DeployDialog({ model, onClose }: { model: Version; onClose: () => void 
         onChange={setName}
         suggestions={endpoints.data?.items.map((endpoint) => endpoint.name) ?? []}
       />
-      {endpoints.error && <Failure error={endpoints.error} retry={endpoints.reload} />}
-      {replaced ? (
+      {error && <Failure error={error} />}
+      {!isAllowed ? (
+        <Notice tone="warn">
+          This endpoint is {known?.owner}'s, so only they and operators can change it. Enter another name.
+        </Notice>
+      ) : replaced ? (
         <Notice tone="warn">
           This endpoint exists. {id} will replace {replaced.model ?? "the model"} in its deployment {replaced.name}, which keeps
           its other settings. For a new endpoint, enter another name.
@@ -210,7 +230,12 @@ async function deploymentDefinition(model: Version, settings: Settings) {
 async function createDeployment(model: Version, name: string, settings: Settings, known?: Endpoint) {
   const scope = { workspace: model.workspace };
   const definition = await deploymentDefinition(model, settings);
-  if (!known) await send("PUT", route`/endpoints/${name}`, { definition: { auth_mode: "key" } }, scope);
+  if (!known) {
+    const { items } = await get<Paged<Endpoint>>("/endpoints:status", scope);
+    if (items.some((endpoint) => endpoint.name === name))
+      throw new ApiError(409, `The endpoint ${name} was created since this dialog was opened. Enter another name.`);
+    await send("PUT", route`/endpoints/${name}`, { definition: { auth_mode: "key" } }, scope);
+  }
   try {
     await send("PUT", route`/deployments/${name}.default`, { definition }, scope);
   } catch (refusal) {
@@ -219,20 +244,4 @@ async function createDeployment(model: Version, name: string, settings: Settings
     throw refusal;
   }
   if (known) await send("POST", route`/endpoints/${name}/traffic`, { traffic: { default: 100 } }, scope);
-}
-
-async function replaceModel(model: Version, deployment: string) {
-  const scope = { workspace: model.workspace };
-  const { definition: before } = await get<Schema<"AssetView">>(route`/deployments/${deployment}/versions/latest`, scope);
-  const definition: Record<string, unknown> = { ...before, model: referenceTo(model), pinned: undefined };
-  // If the scoring script came from the old model's files, take it from the new model's files.
-  const earlier = flatten(before);
-  const code = earlier["code_configuration.code"];
-  if (code && code === earlier["pinned.job.inputs.model.path"]) {
-    definition.code_configuration = {
-      code: modelDefinition(model).path,
-      scoring_script: earlier["code_configuration.scoring_script"],
-    };
-  }
-  await send("PUT", route`/deployments/${deployment}`, { definition }, scope);
 }

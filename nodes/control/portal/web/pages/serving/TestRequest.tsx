@@ -19,12 +19,20 @@ import {
   sessionKey,
   useGet,
 } from "../../parts";
-import { mainDeployment } from "./Deploy";
+import { mainDeployment } from "./model-change";
 
 const DEPLOYMENT_HEADER = "azureml-model-deployment";
+const MODEL_HEADER = "tidegate-model";
 const MAX_RESPONSE_BYTES = 2 ** 18;
 
-type TestResult = { status: number; deployment: string | null; seconds: number; text: string; isCut: boolean };
+type TestResult = {
+  status: number;
+  deployment: string | null;
+  model: string | null;
+  seconds: number;
+  text: string;
+  isCut: boolean;
+};
 
 async function invoke(url: string, body: string, deployment: string, signal: AbortSignal): Promise<TestResult> {
   const startTime = performance.now();
@@ -48,6 +56,7 @@ async function invoke(url: string, body: string, deployment: string, signal: Abo
   return {
     status: response.status,
     deployment: response.headers.get(DEPLOYMENT_HEADER),
+    model: response.headers.get(MODEL_HEADER),
     seconds: (performance.now() - startTime) / 1000,
     text,
     isCut,
@@ -130,13 +139,14 @@ export function TestRequest({ endpoint }: { endpoint: Schema<"EndpointStatus"> }
   );
 }
 
-function Reply({ status, deployment, seconds, text, isCut }: TestResult) {
+function Reply({ status, deployment, model, seconds, text, isCut }: TestResult) {
   return (
     <>
       <p class="row muted" role="status">
         <Badge tone={status >= 200 && status < 300 ? "good" : "bad"}>{status ? `HTTP ${status}` : "Redirect"}</Badge>
         in {duration(seconds)}
         {deployment && `, from deployment ${deployment}`}
+        {model && ` with ${model}`}
         {isCut && `; the first ${bytes(MAX_RESPONSE_BYTES)} are shown`}
       </p>
       <pre class="terminal reply" tabIndex={0}>

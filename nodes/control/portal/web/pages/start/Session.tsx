@@ -1,8 +1,9 @@
 // A session as its user sees it: on the first page, and at the top of its own page.
 import { useState } from "preact/hooks";
 import {
-  Action,
+  ActionButton,
   Card,
+  Confirmation,
   command,
   duration,
   Facts,
@@ -48,17 +49,27 @@ function TimeLeft({ run }: { run: Details }) {
 }
 
 function Extend({ run }: { run: Details }) {
+  if (!findTimeLimit(run)) return null;
+  return (
+    <ActionButton
+      label="Extend"
+      needs={roleFor(run)}
+      workspace={run.workspace}
+      dialog={(close) => <ExtendDialog run={run} onClose={close} />}
+    />
+  );
+}
+
+function ExtendDialog({ run, onClose }: { run: Details; onClose: () => void }) {
   const [hours, setHours] = useState("1");
   const limit = findTimeLimit(run);
-  if (!limit) return null;
   const timeout = limit + 3600 * Number(hours);
   const time = timeout % 3600 === 0 ? `${timeout / 3600}h` : `${timeout}s`;
   return (
-    <Action
-      label="Extend"
+    <Confirmation
+      label={`Extend ${run.name}`}
       title={`Extend ${run.name}`}
-      needs={roleFor(run)}
-      workspace={run.workspace}
+      onClose={onClose}
       commands={[command("run", "set", run.name, `time=${time}`, ...inWorkspace(run.workspace))]}
       run={() => send("POST", route`/runs/${run.name}/set`, { timeout }, { workspace: run.workspace })}
     >
@@ -66,7 +77,7 @@ function Extend({ run }: { run: Details }) {
         <Field label="By" options={EXTRA_HOURS.map((extra) => [`${extra}`, `${extra} h`])} value={hours} onChange={setHours} />
       </div>
       <p>Its time limit becomes {duration(timeout)}. Its kernels and shells keep running.</p>
-    </Action>
+    </Confirmation>
   );
 }
 

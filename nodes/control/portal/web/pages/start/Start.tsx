@@ -12,6 +12,7 @@ import {
   Failure,
   Field,
   get,
+  inFormWords,
   inWorkspace,
   linkWithParams,
   may,
@@ -20,6 +21,7 @@ import {
   type Paged,
   param,
   plural,
+  problemAt,
   type Schema,
   Show,
   send,
@@ -31,8 +33,8 @@ import {
 } from "../../parts";
 import { listPartitions } from "../cluster/Partitions";
 import { shortenModel } from "../lab/machines";
-import { normalizeTime, splitGpus, warnOfBareTime } from "../run/changes";
-import { Forecast, problemAt, useSubmission } from "../Submit";
+import { buildPackageEnvironment, normalizeTime, splitGpus, warnOfBareTime } from "../run/changes";
+import { Forecast, useSubmission } from "../Submit";
 import { Cautions } from "./Cautions";
 import { buildCodeRequest, describeFiles, EXPERIMENT, HOME, HomeNotes, listFileOptions, loadFileChoices } from "./Files";
 import { describeLab, matchGpus } from "./hardware";
@@ -44,6 +46,19 @@ const IDLE_TIMES: [string, string][] = [
   ["4h", "After 4 hours"],
   ["", "Never"],
 ];
+const LABELS = {
+  command: "Command",
+  name: "Name",
+  compute: "Pool",
+  directory: "Directory",
+  environment: "Environment",
+  "environment.image": "Image",
+  "limits.timeout": "Time limit",
+  "resources.gpus": "GPUs",
+  "tidegate.require.gpu": "GPUs",
+  "resources.cpus": "vCPU",
+  "resources.memory": "Memory",
+};
 /** The choices of the previous submission. */
 const remembered = createStoredSignal("start");
 
@@ -92,11 +107,7 @@ function fillForm({ gpus, files, environments }: Choices, tool: string) {
 function buildEnvironment({ environment, packages, image }: Form): [unknown, string[]] {
   if (environment.endsWith("@latest")) return [`azureml:${environment}`, ["--environment", environment]];
   if (!environment) return [undefined, []];
-  const pip = packages.split(/\s+/).filter(Boolean);
-  const definition =
-    environment === "image"
-      ? { image }
-      : { conda_file: { dependencies: ["python", "pip", { pip }] }, tags: { tidegate_allow_venv: "yes" } };
+  const definition = environment === "image" ? { image } : buildPackageEnvironment(packages);
   return [definition, ["--set", `environment=${JSON.stringify(definition)}`]];
 }
 
@@ -197,7 +208,12 @@ function StartForm({ tool, choices, reload }: { tool: string; choices: Choices; 
     return { name, job: { ...job, code: path } };
   };
   const previewPath = job.command ? "/runs:dry-run" : undefined;
-  const { preview, submit, isBusy, refusal } = useSubmission("/runs", previewPath, { name, job }, wanted && addCode);
+  const { preview, submit, isBusy, refusal, forgetRefusal } = useSubmission(
+    "/runs",
+    previewPath,
+    { name, job },
+    wanted && addCode,
+  );
   const error = (wanted && code.error) ?? refusal ?? preview.error;
   const start = (event: Event) => {
     const { gpus, time, environment, packages, image, idle } = form;
@@ -206,6 +222,11 @@ function StartForm({ tool, choices, reload }: { tool: string; choices: Choices; 
       [tool]: { gpus, time, environment, packages, image, idle },
     });
     submit(event);
+  };
+  const afterHomeChange = () => {
+    forgetRefusal();
+    preview.reload();
+    reload();
   };
   const environments: [string, string][] = [
     ["", "The machine's own programs"],
@@ -226,7 +247,7 @@ function StartForm({ tool, choices, reload }: { tool: string; choices: Choices; 
               rows={3}
               required
               placeholder="nvidia-smi"
-              problem={problemAt("command", error)}
+              problem={problemAt("command", error, LABELS)}
               {...bind("script")}
             />
           )}
@@ -234,13 +255,13 @@ function StartForm({ tool, choices, reload }: { tool: string; choices: Choices; 
             label="GPUs"
             placeholder="None; or 2, 0.5, A100:1"
             suggestions={[...models]}
-            problem={lack ? "The lab has no such machine" : problemAt("resources.gpus", error)}
+            problem={lack ? "The lab has no such machine" : problemAt("resources.gpus", error, LABELS)}
             {...bind("gpus")}
           />
           <Field
             label="Time limit"
             placeholder="Such as 90m or 4h"
-            problem={problemAt("limits.timeout", error)}
+            problem={problemAt("limits.timeout", error, LABELS) && "Enter a time with its unit, such as 90m or 4h"}
             {...bind("time")}
           />
           <Field label="Environment" options={environments} {...bind("environment")} />
@@ -249,10 +270,15 @@ function StartForm({ tool, choices, reload }: { tool: string; choices: Choices; 
           )}
           {form.environment === "image" && <Field label="Image" required {...bind("image")} />}
           {tool !== "command" && <Field label="Stop when unused" options={IDLE_TIMES} {...bind("idle")} />}
-          <Field label="Name" placeholder={suggested} problem={problemAt("name", error)} {...bind("name")} />
+          <Field label="Name" placeholder={suggested} problem={problemAt("name", error, LABELS)} {...bind("name")} />
           <Field label="Files" wide options={listFileOptions(choices.files, isSession)} {...bind("from")} />
           {wanted && (
-            <Field label="Directory" placeholder="All files" problem={problemAt("directory", error)} {...bind("directory")} />
+            <Field
+              label="Directory"
+              placeholder="All files"
+              problem={problemAt("directory", error, LABELS)}
+              {...bind("directory")}
+            />
           )}
         </div>
         {param("from") && !choices.files.named && <Warnings texts={[`${param("from")} has no stored files.`]} />}
@@ -265,9 +291,27 @@ function StartForm({ tool, choices, reload }: { tool: string; choices: Choices; 
         <details>
           <summary>Pool, CPUs and memory</summary>
           <div class="fields">
-            <Field label="Pool" options={[["", "Automatic"], ...choices.pools.flatMap(listPlaces)]} {...bind("pool")} />
-            <Field label="vCPU" placeholder="The pool's default" problem={problemAt("resources.cpus", error)} {...bind("cpus")} />
-            <Field label="Memory" placeholder="Such as 32Gi" problem={problemAt("resources.memory", error)} {...bind("memory")} />
+            <Field
+              label="Pool"
+              options={[
+                ["", "Automatic"],
+                ["serverless", "serverless: a VM size is chosen"],
+                ...choices.pools.flatMap(listPlaces),
+              ]}
+              {...bind("pool")}
+            />
+            <Field
+              label="vCPU"
+              placeholder="The pool's default"
+              problem={problemAt("resources.cpus", error, LABELS)}
+              {...bind("cpus")}
+            />
+            <Field
+              label="Memory"
+              placeholder="Such as 32Gi"
+              problem={problemAt("resources.memory", error, LABELS)}
+              {...bind("memory")}
+            />
           </div>
         </details>
         <small>{describeFiles(choices.files, form.from, isSession)}</small>
@@ -293,11 +337,11 @@ function StartForm({ tool, choices, reload }: { tool: string; choices: Choices; 
         ) : lack ? (
           <Notice tone="bad">{escapeInvisible(lack)}</Notice>
         ) : error ? (
-          <Failure error={error} />
+          <Failure error={inFormWords(error, LABELS)} />
         ) : (
           <Show of={preview}>{(found) => <Forecast preview={found} />}</Show>
         )}
-        {isSession && form.from === HOME && <HomeNotes home={choices.files.home} onChange={reload} />}
+        {isSession && form.from === HOME && <HomeNotes home={choices.files.home} onChange={afterHomeChange} />}
       </Card>
     </div>
   );
