@@ -422,7 +422,7 @@ impl SubmitArgs {
         }
         let mut without_effect = run_warnings::keys_without_effect(&ignored(&as_read), &job);
         without_effect.extend(tidegate_spec::find_removed_keys(&as_read));
-        without_effect.extend(as_read.changed_values(&job));
+        without_effect.extend(as_read.list_bare_durations());
         Ok(CheckedJob { job, without_effect })
     }
 }

@@ -102,10 +102,9 @@ impl BatchDeploymentFile {
         Ok(file)
     }
 
-    /// Returns warnings about the values whose text YAML has changed, in the file and in the files of its components.
-    pub fn changed_values(&self) -> Vec<SpecError> {
-        let own = self.positions.changed.iter().filter_map(|changed| changed.warning.clone());
-        own.chain(self.job.changed_values()).collect()
+    /// Returns warnings about short durations without a unit, in the file and in the files of its components.
+    pub fn list_bare_durations(&self) -> Vec<SpecError> {
+        [self.positions.bare_durations.clone(), self.job.list_bare_durations()].concat()
     }
 
     /// Moves `error`, which is at a key of the job, to the corresponding key and line of the file.

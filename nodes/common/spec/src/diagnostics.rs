@@ -1,7 +1,6 @@
 //! Errors and warnings about a specification, with suggestions for correcting it.
 
 pub(crate) mod bare_durations;
-pub(crate) mod changed_values;
 pub(crate) mod error;
 pub(crate) mod ignored;
 pub(crate) mod likely_cause;

@@ -20,7 +20,6 @@ mod ports;
 mod search_space;
 mod size;
 mod step;
-mod string_inputs;
 mod sweep;
 
 pub use body::PipelineBody;
@@ -34,6 +33,8 @@ pub use mini_batches::{PROGRAMS_INPUT, SHARDS};
 pub use parts::PipelinePart;
 pub use plan::{ModelToRegister, PipelinePlan, PlannedStep, STEP_LIMIT, StepInput, StepOutput};
 pub use sweep::{SweepSettings, TRIAL_LIMIT, short_number};
+
+use std::collections::BTreeSet;
 
 use serde_json::Value;
 
@@ -61,6 +62,14 @@ impl PipelineDocument {
     /// Creates a document from JSON, without a file. Nothing is checked yet.
     pub fn from_json(json: Value) -> PipelineDocument {
         PipelineDocument { json, files: Vec::new() }
+    }
+
+    /// Returns warnings about short durations without a unit in the files.
+    pub fn list_bare_durations(&self) -> Vec<SpecError> {
+        // Remove duplicates, because many steps may use the same component.
+        let mut seen = BTreeSet::new();
+        let all = self.files.iter().flat_map(|(_, file)| &file.bare_durations);
+        all.filter(|warning| seen.insert(warning.to_string())).cloned().collect()
     }
 
     /// Returns `true` if the JSON of `job` is a sweep, which includes AutoML.

@@ -14,7 +14,7 @@ use std::path::{Path, PathBuf};
 
 use serde_json::{Map, json};
 
-use crate::diagnostics::changed_values::warn_of_changed_values;
+use crate::diagnostics::bare_durations::find_bare_durations;
 use crate::diagnostics::error::{SpecError, SpecProblem};
 use crate::import::rest::rest_body;
 use crate::reader::document::{Document, read_root};
@@ -153,7 +153,7 @@ fn read_job(
     let Some(named) = (if is_map { Fields::of(field)?.get("job") } else { Some(field.clone()) }) else {
         return Ok(Some((read_root(&Field::root(field.node, field.source()), folder)?, folder.to_owned())));
     };
-    warnings.extend(warn_of_changed_values(field));
+    warnings.extend(find_bare_durations(field));
     let written = named.name("the path of a job file, or `azureml:RUN`")?;
     if written.starts_with("azureml:") {
         return Ok(None);

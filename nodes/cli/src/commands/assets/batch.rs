@@ -247,7 +247,7 @@ fn read_deployment(
     model: Option<&str>,
 ) -> Result<(BatchDeploymentFile, Value, Upload), CliError> {
     let mut file = BatchDeploymentFile::read(path, model)?;
-    print_warnings(&file.changed_values());
+    print_warnings(&file.list_bare_durations());
     let upload = gather_pipeline(&mut file.job, folder_of(path));
     let upload = upload.map_err(|error| locate_error(&file, error))?;
     let mut definition = Value::Object(file.labels.clone());

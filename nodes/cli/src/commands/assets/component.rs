@@ -19,7 +19,7 @@ impl KindCommands for ComponentKind {
     /// content addresses for its code.
     fn read(&self, path: &Path) -> Result<AssetFile, CliError> {
         let mut document = PipelineDocument::read_component(path)?;
-        print_warnings(&[document.check_component()?, document.changed_values()].concat());
+        print_warnings(&[document.check_component()?, document.list_bare_durations()].concat());
         let upload = gather_pipeline(&mut document, folder_of(path))?;
         let keys = document.json.as_object().cloned().unwrap_or_default();
         Ok(AssetFile::from_keys(self.kind(), keys).with_upload(upload))

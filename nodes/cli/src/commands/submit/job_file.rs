@@ -48,7 +48,7 @@ impl JobFile {
             SourceJob::Pipeline(mut document) => {
                 let upload = super::pipeline::gather(&mut document, folder, CodeOptions::default())?.upload;
                 let job = document.read_head()?;
-                let without_effect = document.changed_values();
+                let without_effect = document.list_bare_durations();
                 let pipeline = Some(*document);
                 return Ok(JobFile { job, pipeline, without_effect, upload });
             }

@@ -25,7 +25,7 @@ use tidegate_spec::changes::{mentions, set, set_entry};
 use tidegate_spec::recorded::CHECKOUT;
 use tidegate_spec::shell_record::{ShellRecord, UnusedEnvironment};
 use tidegate_spec::{
-    CommandJob, CompiledPipeline, DataPath, FindComponent, PipelineDocument, PipelinePlan, SpecError,
+    CommandJob, CompiledPipeline, DataPath, PipelineDocument, PipelinePlan, SpecError,
     SpecProblem, nearest,
 };
 use tidegate_store::IgnoredPath;
@@ -67,7 +67,8 @@ impl SubmitArgs {
             send_files(&files.upload, &client)?;
             super::continuation::begin_steps_from(&client, source, &mut document)?;
         }
-        let mut compiled = compile_as_written(&mut document, &client)?;
+        let mut compiled = compile(&document, &client)?;
+        document.list_bare_durations().iter().for_each(|warning| note(format_args!("warning: {warning}")));
         let mut obstacle = None;
         if is_sweep {
             obstacle = self.fit_trial_environment(&client, &mut document, &mut compiled)?;
@@ -470,28 +471,9 @@ pub(super) fn gather(
 /// Compiles a pipeline with the components that are registered on the server, so that errors are reported before the
 /// upload and with their line numbers.
 pub(super) fn compile(document: &PipelineDocument, client: &Client) -> Result<CompiledPipeline, CliError> {
-    Ok(with_components(client, |find| document.compile(find))??)
-}
-
-/// Compiles a pipeline like `compile`, after restoring the original text of values given to string inputs of registered
-/// components. Warns about the values whose text was not restored.
-fn compile_as_written(
-    document: &mut PipelineDocument,
-    client: &Client,
-) -> Result<CompiledPipeline, CliError> {
-    let compiled = with_components(client, |find| {
-        document.keep_string_inputs(&mut *find);
-        document.compile(find)
-    })??;
-    document.changed_values().iter().for_each(|warning| note(format_args!("warning: {warning}")));
-    Ok(compiled)
-}
-
-/// Calls `work` with a function that fetches each registered component once.
-fn with_components<T>(client: &Client, work: impl FnOnce(FindComponent<'_>) -> T) -> Result<T, CliError> {
     let mut known = BTreeMap::new();
     let mut failure = None;
-    let result = work(&mut |name: &str, version: &str| {
+    let compiled = document.compile(&mut |name: &str, version: &str| {
         let fetch = || match client.asset(AssetKind::COMPONENT, name, version) {
             Ok(found) => Some((found.version, found.definition?)),
             Err(ClientError::Refused(problem)) if problem.status == 404 => None,
@@ -502,7 +484,10 @@ fn with_components<T>(client: &Client, work: impl FnOnce(FindComponent<'_>) -> T
         };
         known.entry((name.to_owned(), version.to_owned())).or_insert_with(fetch).clone()
     });
-    failure.map_or(Ok(result), |error| Err(CliError::from(error)))
+    match failure {
+        Some(error) => Err(error.into()),
+        None => Ok(compiled?),
+    }
 }
 
 /// Adds file and line to a refusal of the server.

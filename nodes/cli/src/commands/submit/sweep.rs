@@ -94,9 +94,13 @@ impl TrialOptions {
     ) -> Result<(), CliError> {
         job["is_deterministic"] = json!(self.rerun.then_some(false));
         drop_nulls(&mut job);
-        let Document::Pipeline(document) = read_str(&job.to_string(), "the options", ".")? else {
+        let Document::Pipeline(mut document) = read_str(&job.to_string(), "the options", ".")? else {
             return Err(anyhow::anyhow!("the options make no sweep").into());
         };
+        // The reader keeps the text of each choice, which here is how JSON prints it and not how it was typed.
+        if let Some(space) = job.get_mut("search_space") {
+            document.json["search_space"] = space.take();
+        }
         let TrialOptions {
             name,
             max_concurrent,

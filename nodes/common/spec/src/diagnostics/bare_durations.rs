@@ -1,7 +1,9 @@
 //! Warns about short durations without a unit, which mean seconds although minutes or hours are more likely meant.
 
 use crate::diagnostics::error::{SpecError, SpecProblem};
+use crate::job::CommandJob;
 use crate::reader::fields::Field;
+use crate::reader::tree::Value;
 
 /// Returns a warning if the duration `text` is a bare number below a minute.
 pub fn describe_bare_duration(text: &str) -> Option<String> {
@@ -9,9 +11,37 @@ pub fn describe_bare_duration(text: &str) -> Option<String> {
     Some(format!("{number} has no unit, so it means seconds; write {number}s, {number}m or {number}h"))
 }
 
+/// Returns a warning for each such duration below `root`.
+pub(crate) fn find_bare_durations(root: &Field<'_>) -> Vec<SpecError> {
+    let mut found = Vec::new();
+    collect(root, &mut Vec::new(), &mut found);
+    found
+}
+
+fn collect<'a>(field: &Field<'a>, keys: &mut Vec<&'a str>, found: &mut Vec<SpecError>) {
+    let children = match &field.node.value {
+        Value::Map(_) => field.entries().unwrap_or_default(),
+        Value::List(_) => field.list().unwrap_or_default().into_iter().map(|item| ("[]", item)).collect(),
+        Value::Int(_) => return found.extend(warn_of_bare_duration(field, keys)),
+        _ => return,
+    };
+    for (key, child) in children {
+        keys.push(key);
+        collect(&child, keys, found);
+        keys.pop();
+    }
+}
+
+impl CommandJob {
+    /// Returns a warning for each short duration without a unit in the job's file.
+    pub fn list_bare_durations(&self) -> Vec<SpecError> {
+        self.source_map.bare_durations.clone()
+    }
+}
+
 /// Returns a warning if the value at the path `keys` is such a duration. Azure ML's own keys are defined in seconds, and
 /// a grace period of a few seconds is common, so these get none.
-pub(super) fn warn_of_bare_duration(field: &Field<'_>, keys: &[&str]) -> Option<SpecError> {
+fn warn_of_bare_duration(field: &Field<'_>, keys: &[&str]) -> Option<SpecError> {
     let own = &keys[keys.iter().position(|key| *key == "tidegate")? + 1..];
     let is_long = matches!(
         own,

@@ -139,9 +139,6 @@ pub enum SpecProblem {
     /// A setting of another system that is left out or changed, and on which no result depends: a warning.
     #[error("{what}")]
     NoCounterpart { what: String },
-    /// A value without quotes that a command does not get as it was written: a warning.
-    #[error("YAML reads {written} as {read}; to keep the text, write \"{written}\"")]
-    ChangedValue { written: String, read: String },
     /// A document of a known kind that cannot be read here.
     #[error("the file is of kind `{kind}`, which is {}; {}", verdict(kind), how_to_apply(kind).unwrap_or_else(|| alternative(kind)))]
     UnsupportedKind {
@@ -288,7 +285,6 @@ impl Diagnostic for SpecError {
             SpecProblem::NoEffect { .. }
             | SpecProblem::Dropped { .. }
             | SpecProblem::NoCounterpart { .. } => "spec::no_effect",
-            SpecProblem::ChangedValue { .. } => "spec::changed_value",
             SpecProblem::UnknownKind { .. } => "spec::unknown_kind",
             SpecProblem::Expression { .. } => "spec::expression",
             SpecProblem::LocalPath { .. } => "spec::local_path",

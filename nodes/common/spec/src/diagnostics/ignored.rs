@@ -26,7 +26,7 @@ pub fn find_ignored_in_pool(pool: &PoolSpec) -> Vec<SpecError> {
     ];
     let given = keys.into_iter().filter_map(|(key, is_given, why)| is_given.then_some((key, why)));
     let all = given.chain(pool.unused.iter().copied());
-    let durations = pool.source_map.changed.iter().filter_map(|changed| changed.warning.clone());
+    let durations = pool.source_map.bare_durations.clone();
     all.map(|(key, why)| pool.source_map.error(key, SpecProblem::NoEffect { why })).chain(durations).collect()
 }
 

@@ -508,7 +508,7 @@ impl PlanCompiler<'_> {
 }
 
 /// Parses the reference `written` to a registered component into its name, and its version or `latest`.
-pub(super) fn parse_registered_name<'a>(
+fn parse_registered_name<'a>(
     field: &Field<'_>,
     written: &'a str,
 ) -> Result<(&'a str, &'a str), SpecError> {

@@ -71,9 +71,7 @@ impl PipelineDocument {
     pub(crate) fn load(root: &Field<'_>, folder: &Path) -> Result<PipelineDocument, SpecError> {
         let mut loader = FileLoader { top: folder, files: vec![(String::new(), SourceMap::of(root))] };
         let json = loader.map(root, PlaceInFiles { file_key: "", folder: Path::new(""), depth: 0 })?;
-        let mut document = PipelineDocument { json, files: loader.files };
-        document.keep_string_inputs(&mut |_, _| None);
-        Ok(document)
+        Ok(PipelineDocument { json, files: loader.files })
     }
 }
 

@@ -9,7 +9,7 @@ use crate::diagnostics::error::{SpecError, SpecProblem};
 use crate::diagnostics::suggestion::nearest;
 use crate::job::DataKind;
 use crate::reader::fields::{Field, Fields, join_key_path};
-use crate::reader::tree::shorten;
+use crate::reader::tree::{Value, resolve, shorten};
 use crate::values::literal::Literal;
 
 const INPUT_KEYS: &[&str] = &["type", "optional", "default", "description", "min", "max", "enum", "mode"];
@@ -184,6 +184,7 @@ fn check_value(
             Err(at.error(SpecProblem::NeedsLiteral { what: mismatch("a file or directory")? }))
         }
         (InputValue::Literal(literal), _) => {
+            let literal = convert_to_declared(literal, kind);
             let text = literal.to_text();
             let number = text.trim().parse::<f64>().ok().filter(|number| number.is_finite());
             let found = format!("the literal `{}`", shorten(&text));
@@ -201,6 +202,21 @@ fn check_value(
             Ok(InputValue::Literal(literal))
         }
         (other, _) => Ok(other),
+    }
+}
+
+/// Converts text that has the declared `kind` only in YAML's spelling, such as `yes` or `1_000`, because the command
+/// could not parse it.
+fn convert_to_declared(literal: Literal, kind: PortType) -> Literal {
+    let Literal::Text(text) = &literal else { return literal };
+    if text.parse::<f64>().is_ok() || text.to_lowercase().parse::<bool>().is_ok() {
+        return literal;
+    }
+    match (kind, resolve(text)) {
+        (PortType::Boolean, Value::Bool(value)) => Literal::Bool(value),
+        (PortType::Integer | PortType::Number, Value::Int(number)) => Literal::Int(number),
+        (PortType::Number, Value::Float(number)) => Literal::Float(number),
+        _ => literal,
     }
 }
 

@@ -48,21 +48,20 @@ impl Document {
         }
     }
 
-    /// Returns warnings about the keys that have no effect on any server, and about the values whose text YAML has
-    /// changed.
+    /// Returns warnings about the keys that have no effect on any server, and about durations without a unit.
     pub fn warnings(&self) -> Vec<SpecError> {
         match self {
             Document::Command(job) => {
                 let access = crate::diagnostics::ignored::find_ignored_access(job);
-                [access, crate::find_removed_keys(job), job.changed_values(job)].concat()
+                [access, crate::find_removed_keys(job), job.list_bare_durations()].concat()
             }
             Document::Pool(pool) => crate::find_ignored_in_pool(pool),
             // Ignore errors here, because `findings` reports them.
             Document::Pipeline(document) => {
-                [document.check_alone().unwrap_or_default(), document.changed_values()].concat()
+                [document.check_alone().unwrap_or_default(), document.list_bare_durations()].concat()
             }
             Document::Component(document) => {
-                [document.check_component().unwrap_or_default(), document.changed_values()].concat()
+                [document.check_component().unwrap_or_default(), document.list_bare_durations()].concat()
             }
         }
     }

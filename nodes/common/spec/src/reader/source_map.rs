@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use crate::diagnostics::changed_values::{ChangedValue, find_changed_values};
+use crate::diagnostics::bare_durations::find_bare_durations;
 use crate::diagnostics::error::{ErrorLocation, SpecError, SpecProblem};
 use crate::reader::fields::Field;
 use crate::reader::source::SourceText;
@@ -15,8 +15,8 @@ use crate::values::expand::TemplateError;
 pub(crate) struct SourceMap {
     source: Option<Arc<SourceText>>,
     keys: BTreeMap<String, KeyPositions>,
-    /// The values whose text YAML has changed. Only the file has their original text.
-    pub(crate) changed: Vec<ChangedValue>,
+    /// The warnings about short durations without a unit.
+    pub(crate) bare_durations: Vec<SpecError>,
     /// The keys below `tidegate` that were dropped, because only earlier releases had them.
     pub(crate) removed: Vec<&'static str>,
 }
@@ -35,7 +35,7 @@ impl SourceMap {
         let mut keys = BTreeMap::new();
         collect(root, &mut keys);
         let source = Some(Arc::clone(root.source()));
-        SourceMap { source, keys, changed: find_changed_values(root), removed: Vec::new() }
+        SourceMap { source, keys, bare_durations: find_bare_durations(root), removed: Vec::new() }
     }
 
     /// Creates an error at the position of `key`. A key in a referenced file has the position of the key that refers to

@@ -8,7 +8,7 @@ use tidegate_types::serving::ScaleRules;
 use super::reading::{unsupported, with_file, with_json, without_effect};
 use super::settings::{self, CollectorSpec, ProbeSpec, RequestLimits};
 use crate::addresses::data_path::DataPath;
-use crate::diagnostics::changed_values::warn_of_changed_values;
+use crate::diagnostics::bare_durations::find_bare_durations;
 use crate::diagnostics::error::{SpecError, SpecProblem};
 use crate::job::{CommandJob, EnvironmentRef};
 use crate::reader::fields::{Field, Fields, MapSchema};
@@ -181,7 +181,7 @@ impl DeploymentSpec {
             ("egress_public_network_access", "instances have the network of their nodes"),
         ];
         let mut warnings = without_effect(&fields, &unused);
-        warnings.extend(warn_of_changed_values(root));
+        warnings.extend(find_bare_durations(root));
         let limits = settings::read_limits(&fields, own)?;
         let readiness = settings::probe(&fields, "readiness_probe")?;
         let liveness = settings::probe(&fields, "liveness_probe")?;

@@ -2,7 +2,6 @@
 
 mod batch_ai;
 mod bookings;
-mod changed_values;
 mod errors;
 mod golden;
 mod keys;
@@ -13,3 +12,4 @@ mod rest_resources;
 mod schedules;
 mod spark;
 mod sweeps;
+mod written_values;

@@ -167,9 +167,7 @@ fn option_before(text: &str) -> Option<String> {
 /// Parses `text` as a JSON number if the command would then receive it exactly as typed, and otherwise as a string.
 /// `007` and `1.10` stay strings.
 fn parse_value(text: &str) -> Value {
-    let number =
-        serde_json::from_str::<serde_json::Number>(text).ok().filter(|number| number.to_string() == text);
-    number.map_or_else(|| json!(text), Value::Number)
+    Some(tidegate_spec::changes::scalar(text)).filter(Value::is_number).unwrap_or_else(|| json!(text))
 }
 
 fn parse_range(written: &str) -> Result<(Value, Option<u64>, String), &'static str> {
