@@ -41,6 +41,7 @@ class SubmitOptions(TypedDict, total=False):
     priority: int | str | None
     spot: bool | None
     hold: bool | None
+    reuse: bool | None
     begin: str | datetime | timedelta | None
     cross_bookings: bool | None
     count: int | None
@@ -113,7 +114,7 @@ def _format_value(key: str, value: Any) -> Any:
 
 def _format_option(key: str, value: Any) -> list[str]:
     flag = "--" + key.removesuffix("_").replace("_", "-")
-    if key in ("spot", "hold", "same_gpu_model") and value is True:
+    if key in ("spot", "hold", "reuse", "same_gpu_model") and value is True:
         return [flag]
     if key == "set" and isinstance(value, Mapping):
         return [f"{flag}={name}={_to_json(item)}" for name, item in value.items()]

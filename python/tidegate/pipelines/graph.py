@@ -342,6 +342,6 @@ def pipeline(function: Callable[..., object] | None = None, /, **keys: Any) -> A
     """Makes a function a `Pipeline`. `keys` are those of a pipeline file, such as `tags`, or of its `settings`."""
     if function is None:
         return lambda function: pipeline(function, **keys)
-    for key in {"default_compute", "continue_on_step_failure", "force_rerun"} & set(keys):
+    for key in {"default_compute", "continue_on_step_failure", "is_deterministic", "force_rerun"} & set(keys):
         keys["settings"] = {**keys.get("settings", {}), key: keys.pop(key)}
     return Pipeline(function, keys)

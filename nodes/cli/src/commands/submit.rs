@@ -104,6 +104,9 @@ pub(crate) struct SubmitArgs {
     /// Resume from the last checkpoint of this run, or with `RUN@N` from its save N
     #[arg(long, value_name = "RUN")]
     from_checkpoint: Option<String>,
+    /// Skip the steps and trials that have run before with the same code, environment and declared inputs
+    #[arg(long)]
+    reuse: bool,
     #[command(flatten)]
     session: session::SessionOptions,
     /// Name of the run [default: a random name]
@@ -296,6 +299,11 @@ impl SubmitArgs {
         let folder = source.map_or(Path::new("."), JobSource::folder);
         let CheckedJob { mut job, without_effect } = match job {
             SourceJob::Pipeline(document) => return self.submit_pipeline(*document, folder, format, global),
+            SourceJob::Command(_) if self.reuse => {
+                let why =
+                    "--reuse is for the steps of a pipeline and the trials of a sweep; a command always runs";
+                return Err(CliError::Usage(why.to_owned()));
+            }
             SourceJob::Command(job) => self.with_options(*job)?,
         };
         let client = match &connected {

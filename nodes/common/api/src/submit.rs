@@ -82,6 +82,12 @@ pub struct SubmitAnswer {
     /// Human-readable warnings about the run, for the submitter.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub warnings: Vec<String>,
+    /// The number of steps that run although `is_deterministic: true` would reuse an earlier result. Absent if none does.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub reusable_steps: Option<u32>,
+    /// The same number for the trials of sweeps.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub reusable_trials: Option<u32>,
 }
 
 /// Several runs to submit.

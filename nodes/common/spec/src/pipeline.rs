@@ -40,6 +40,7 @@ use serde_json::Value;
 
 use crate::diagnostics::error::{ErrorLocation, SpecError, SpecProblem};
 use crate::diagnostics::suggestion::nearest;
+use crate::job::changes::{KeyPathError, set};
 use crate::reader::fields::{Field, Fields, join_key_path};
 use crate::reader::source_map::SourceMap;
 use crate::reader::tree;
@@ -62,6 +63,22 @@ impl PipelineDocument {
     /// Creates a document from JSON, without a file. Nothing is checked yet.
     pub fn from_json(json: Value) -> PipelineDocument {
         PipelineDocument { json, files: Vec::new() }
+    }
+
+    /// Lets all steps or trials reuse earlier results, except those that say `is_deterministic: false` themselves.
+    ///
+    /// # Errors
+    /// When `settings` is no map.
+    pub fn ask_for_reuse(&mut self) -> Result<(), KeyPathError> {
+        if Self::is_sweep(&self.json) {
+            return set(&mut self.json, "is_deterministic", true.into());
+        }
+        // A parallel job is also its only step.
+        if Self::is_parallel(&self.json) {
+            set(&mut self.json, "is_deterministic", Value::Null)?;
+        }
+        set(&mut self.json, "settings.force_rerun", Value::Null)?;
+        set(&mut self.json, "settings.is_deterministic", true.into())
     }
 
     /// Returns warnings about short durations without a unit in the files.

@@ -14,6 +14,7 @@ pub mod preview;
 pub(crate) mod publish_outputs;
 pub(crate) mod publishable;
 mod results;
+pub mod reusable;
 pub mod reuse;
 mod step;
 pub mod sweep;

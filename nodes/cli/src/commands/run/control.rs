@@ -69,14 +69,9 @@ impl RunNamesArgs {
                 note(format_args!("any checkpoint of run {name} stays in {store}, in a directory whose name begins with the run's"));
             }
             match deleted {
-                Ok(()) if description == Some(("sweep", "trials")) => note(format_args!(
-                    "sweep {name} is deleted, with its trials. Sweeps that reused a trial keep its results, which may be reused \
-                     again; to replace them, submit with `--set is_deterministic=false`"
-                )),
-                Ok(()) if description.is_some() => note(format_args!(
-                    "pipeline {name} is deleted, with its steps. Pipelines that reused a step keep its results, which may be \
-                     reused again; to replace them, submit with `--set settings.force_rerun=true`"
-                )),
+                Ok(()) if let Some((kind, parts)) = description => {
+                    note(format_args!("{kind} {name} is deleted, with its {parts}"));
+                }
                 Ok(()) => note(format_args!(
                     "run {name} is deleted, with its logs and outputs, and all that it has logged, except for what a \
                      registered model keeps"

@@ -84,16 +84,6 @@ impl JobFile {
         if let Some(document) = &self.pipeline {
             let plan = super::pipeline::compile(document, client)?.plan;
             warn_about_steps(client, &plan);
-            // Strip spaces first, because an expression may have them inside its braces.
-            let text = document.json.to_string().replace(' ', "");
-            let can_change =
-                ["${{name}}", "${{creation_context.", "models:/"].iter().any(|marker| text.contains(marker));
-            if !plan.force_rerun && !can_change && plan.steps.iter().all(|step| step.is_deterministic) {
-                note(
-                    "warning: steps run only once, and are then reused until their code, environment or inputs change; if they \
-                     read a database or a shared directory, add `settings: {force_rerun: true}` to the pipeline",
-                );
-            }
         }
         if self.job.name.is_some() {
             note(

@@ -19,7 +19,7 @@ use crate::upload::{GatheredFiles, gather_pipeline_as, send_files};
 use serde_json::{Value, json};
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
-use tidegate_api::{SubmitRequest, friendly_name};
+use tidegate_api::{SubmitAnswer, SubmitRequest, friendly_name};
 use tidegate_client::{Client, ClientError, CodeOptions};
 use tidegate_spec::changes::{mentions, set, set_entry};
 use tidegate_spec::recorded::CHECKOUT;
@@ -43,6 +43,9 @@ impl SubmitArgs {
         global: &GlobalOptions,
     ) -> Result<(), CliError> {
         self.keys.add_tags(&mut document)?;
+        if self.reuse {
+            document.ask_for_reuse().map_err(|what| CliError::Usage(format!("--reuse: {what}")))?;
+        }
         let is_sweep = PipelineDocument::is_sweep(&document.json);
         let changed =
             if is_sweep { self.change_sweep(&mut document) } else { self.change_pipeline(&mut document) }?;
@@ -103,6 +106,7 @@ impl SubmitArgs {
         send_files(&files.upload, &client)?;
         let response = send(&client, &request).map_err(|error| locate_error(&document, error))?;
         print_warnings(&response.warnings, &warnings);
+        note_reusable(&response);
         warn_about_steps(&client, &plan);
         self.finish(format, &client, &response, &head)
     }
@@ -487,6 +491,15 @@ pub(super) fn compile(document: &PipelineDocument, client: &Client) -> Result<Co
     match failure {
         Some(error) => Err(error.into()),
         None => Ok(compiled?),
+    }
+}
+
+/// Says how much of the submitted run has run before, if anything.
+fn note_reusable(answer: &SubmitAnswer) {
+    let parts = [(answer.reusable_steps, "step"), (answer.reusable_trials, "trial")];
+    let parts: Vec<String> = parts.into_iter().filter_map(|(n, what)| Some(count(n? as usize, what))).collect();
+    if !parts.is_empty() {
+        note(format_args!("--reuse would skip {} that ran before with the same code and inputs", parts.join(" and ")));
     }
 }
 

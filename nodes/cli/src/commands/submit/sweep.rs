@@ -33,9 +33,9 @@ pub(super) struct TrialOptions {
     /// Stop when the trials have cost this much on rented VMs
     #[arg(long, value_name = "DOLLARS")]
     pub(super) max_cost: Option<f64>,
-    /// Run every trial, instead of reusing earlier results for the same code and values
+    /// Skip the trials that have run before with the same code, environment, declared inputs and values
     #[arg(long)]
-    rerun: bool,
+    reuse: bool,
     /// Print the name of the run, and do not wait for it
     #[arg(long = "no-wait", alias = "detach")]
     detach: bool,
@@ -92,7 +92,7 @@ impl TrialOptions {
         format: OutputFormat,
         global: &GlobalOptions,
     ) -> Result<(), CliError> {
-        job["is_deterministic"] = json!(self.rerun.then_some(false));
+        job["is_deterministic"] = json!(self.reuse.then_some(true));
         drop_nulls(&mut job);
         let Document::Pipeline(mut document) = read_str(&job.to_string(), "the options", ".")? else {
             return Err(anyhow::anyhow!("the options make no sweep").into());

@@ -137,6 +137,7 @@ pub(super) struct Inherited {
     pub(super) defaults: (Map<String, Value>, StepOrigin),
     pub(super) depends_on: BTreeSet<usize>,
     pub(super) always_runs: bool,
+    pub(super) asks_for_reuse: bool,
     pub(super) depth: usize,
 }
 
@@ -420,6 +421,9 @@ impl PlanCompiler<'_> {
             let keys = field.read_map(&MapSchema { known: DEFAULTS, read_only: &[] })?;
             pipeline.inherited.add_defaults(&keys, &pipeline.values)?;
         }
+        if let Some(settings) = &settings {
+            pipeline.inherited.read_determinism(settings)?;
+        }
         let flag = |key| setting(key).map(|field| field.boolean()).transpose();
         Ok(PipelinePlan {
             steps: Vec::new(),
@@ -474,7 +478,7 @@ impl PlanCompiler<'_> {
             return Err(component.contradiction("this is a command component; make it a step under `jobs`"));
         }
         let fields = self.lenient(component, &[COMPONENT_KEYS, &["jobs"]].concat())?;
-        inherited.always_runs |= fields.read("is_deterministic", Field::boolean)? == Some(false);
+        inherited.read_determinism(&fields)?;
         inherited.depth += 1;
         let inputs = self.bind_inputs(&fields, caller)?;
         let outputs = self.read_outputs(&fields)?;
@@ -508,10 +512,7 @@ impl PlanCompiler<'_> {
 }
 
 /// Parses the reference `written` to a registered component into its name, and its version or `latest`.
-fn parse_registered_name<'a>(
-    field: &Field<'_>,
-    written: &'a str,
-) -> Result<(&'a str, &'a str), SpecError> {
+fn parse_registered_name<'a>(field: &Field<'_>, written: &'a str) -> Result<(&'a str, &'a str), SpecError> {
     let Some(rest) = written.strip_prefix("azureml:") else {
         return Err(
             field.invalid("`azureml:NAME:VERSION` or the component's keys; only a file can name a file")

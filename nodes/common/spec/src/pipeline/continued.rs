@@ -16,7 +16,7 @@ const ENTRY: MapSchema = MapSchema { known: &["run", "checkpoints"], read_only: 
 pub struct ContinuedStep {
     /// That run, as `RUN` or `RUN@SAVE`.
     pub run: String,
-    /// The step's `tidegate.checkpoints`. Without any, the run has completed, and an unchanged step keeps its result.
+    /// The step's `tidegate.checkpoints`. Without any, an unchanged step keeps its result, and a sweep its finished trials.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub checkpoints: Vec<String>,
 }

@@ -32,7 +32,12 @@ pub(super) const SETTINGS: &KeyMap = &KeyMap::new(&[&[
         "Whether steps that do not need a failed one still run.",
     )
     .default("`true`"),
-    JobKey::new("force_rerun", Boolean, "`true`: no step is taken from an earlier run."),
+    JobKey::new(
+        "is_deterministic",
+        Boolean,
+        "`true`: steps reuse the results of identical earlier steps, unless they say `is_deterministic: false`.",
+    ),
+    JobKey::new("force_rerun", Boolean, "`true`: no step reuses a result, even if it says `is_deterministic: true`."),
     JobKey::new(
         super::continued::KEY,
         Object,

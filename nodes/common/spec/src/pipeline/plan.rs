@@ -46,8 +46,12 @@ pub struct PlannedStep {
     /// The positions of the steps that this step waits for without reading their outputs.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub depends_on: Vec<usize>,
-    /// Whether the step may reuse an earlier result of the same job.
+    /// `false` if the step, or something that contains it, says `is_deterministic: false`. Its result is then never reused.
     pub is_deterministic: bool,
+    /// Whether the step, or something that contains it, says `is_deterministic: true`. Only then does it look for an
+    /// earlier result.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub asks_for_reuse: bool,
     /// The `NAME:VERSION` of the registered component that the step runs, if any.
     pub component: Option<String>,
     /// The outputs that are registered as assets once the step has completed.
@@ -55,7 +59,8 @@ pub struct PlannedStep {
     /// The sweep's settings if the step is a sweep, in which case `job` is its first trial.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub sweep: Option<Box<SweepSettings>>,
-    /// The run in which the step has completed in the pipeline that this one continues.
+    /// The run in which the step has completed in the pipeline that this one continues. For a sweep, it has the trials
+    /// to keep, however it has ended.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub completed_run: Option<String>,
 }

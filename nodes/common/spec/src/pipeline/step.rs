@@ -146,7 +146,7 @@ impl PlanCompiler<'_> {
             return Err(step
                 .contradiction("the name of this step is far too long for the name of its run; shorten it"));
         }
-        draft.inherited.always_runs |= fields.read("is_deterministic", Field::boolean)? == Some(false);
+        draft.inherited.read_determinism(&fields)?;
         for (name, input) in read_entries(&fields, "inputs")? {
             check_for_parent(&input)?;
             draft.inputs.insert(name.to_owned(), pipeline.values.read_input(&input)?);
@@ -227,7 +227,7 @@ impl PlanCompiler<'_> {
         for path in present(&fields, "additional_includes").map_or(Ok(Vec::new()), |paths| paths.list())? {
             path.node.to_json().as_str().ok_or_else(|| path.wrong_type("the path of a file or directory"))?;
         }
-        draft.inherited.always_runs |= fields.read("is_deterministic", Field::boolean)? == Some(false);
+        draft.inherited.read_determinism(&fields)?;
         draft.inputs = self.bind_inputs(&fields, caller)?;
         draft.outputs = self.read_outputs(&fields)?;
         draft.origin.moved.push(("outputs".to_owned(), join_key_path(&component.key, "outputs")));
@@ -285,6 +285,7 @@ impl PlanCompiler<'_> {
             holes,
             depends_on: draft.inherited.depends_on.into_iter().collect(),
             is_deterministic: !draft.inherited.always_runs,
+            asks_for_reuse: draft.inherited.asks_for_reuse,
             component: draft.component,
             models: Vec::new(),
             sweep: None,
@@ -310,6 +311,15 @@ fn check_for_parent(input: &Field<'_>) -> Result<(), SpecError> {
 }
 
 impl Inherited {
+    pub(super) fn read_determinism(&mut self, from: &Fields<'_>) -> Result<(), SpecError> {
+        match from.read("is_deterministic", Field::boolean)? {
+            Some(true) => self.asks_for_reuse = true,
+            Some(false) => self.always_runs = true,
+            None => {}
+        }
+        Ok(())
+    }
+
     pub(super) fn add_defaults(&mut self, from: &Fields<'_>, parent: &ParentValues) -> Result<(), SpecError> {
         let (job, origin) = std::mem::take(&mut self.defaults);
         let mut draft = StepDraft { job, origin, ..StepDraft::default() };

@@ -1,6 +1,6 @@
 //! Lets a step of a continued pipeline keep the result that it had in the earlier one.
 //!
-//! This also holds for a step that is never reused. Otherwise a later step would resume from its save with other inputs.
+//! This holds whether or not reuse was asked for. Otherwise a later step would resume from its save with other inputs.
 
 use super::freshness::FreshnessCheck;
 use super::reuse::{EarlierStep, ReuseVerdict, choose, flatten_content};

@@ -97,7 +97,7 @@ pub async fn admit_steps(
         }
         view.reused_from = record.reused_from;
         view.not_reused = record.why_run;
-        if !unknown.is_empty() && planned.is_deterministic && !plan.force_rerun {
+        if !unknown.is_empty() && planned.asks_for_reuse && planned.is_deterministic && !plan.force_rerun {
             view.not_reused = Some(format!("it reads new outputs of {}", format_step_names(&unknown)));
         }
         views.push(view);
@@ -107,7 +107,7 @@ pub async fn admit_steps(
 }
 
 /// Makes the default output in `result` the whole directory of the run `original`, as a later step would get it.
-async fn add_checkpoint(
+pub(super) async fn add_checkpoint(
     app: &Services,
     parent: &Submit,
     original: Option<String>,

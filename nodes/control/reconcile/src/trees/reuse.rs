@@ -90,6 +90,9 @@ pub(super) async fn look_up(
     if let Some((original, result)) = Box::pin(super::kept::find(check, step, job, pinned)).await? {
         return Ok((StepRecord { reused_from: Some(original), ..record }, Some(result)));
     }
+    if !step.asks_for_reuse {
+        return Ok((record, None));
+    }
     let why = if plan.force_rerun {
         "the pipeline has `force_rerun`".to_owned()
     } else if let Some(why) = explain_never_reused(app, step, job, pinned).await?.or(why_unknown) {

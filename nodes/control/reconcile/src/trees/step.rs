@@ -96,8 +96,9 @@ pub(super) async fn admit(
     job.fill_name(name);
     let AdmittedCommand { mut job, pinned, .. } = admit_below(submissions, parent, name, job).await?;
     // The dry run of a sweep shows one trial.
-    if plan.steps[position as usize].sweep.is_some() {
-        let why_run = Some("it is a sweep, whose trials are reused one by one".to_owned());
+    let planned = &plan.steps[position as usize];
+    if planned.sweep.is_some() {
+        let why_run = planned.asks_for_reuse.then(|| "it is a sweep, whose trials are reused one by one".to_owned());
         return Ok((job, StepRecord { position, why_run, ..StepRecord::default() }, None));
     }
     let (record, result) = reuse::look_up(check, submissions.user(), plan, position, &job, &pinned).await?;

@@ -13,6 +13,7 @@ use crate::runs::{costs, history};
 use crate::services::Services;
 use facts::{SweepSnapshot, TrialCurves};
 use start::TrialStarter;
+pub(super) use start::count_reusable_trials;
 use std::time::Duration;
 use tidegate_scheduler::command::{RunResult, TreeCommand, TrialVerdict};
 use tidegate_scheduler::ids::{RunId, Slot};

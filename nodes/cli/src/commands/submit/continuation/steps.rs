@@ -134,9 +134,13 @@ impl EarlierPipeline {
         document.json["properties"][ORIGIN] = json!(self.run.summary.name);
         let changed = self.find_changed(&new.plan.steps);
         let mut sentences = Vec::new();
-        for step in new.plan.steps.iter().filter(|step| step.sweep.is_none()) {
+        for step in &new.plan.steps {
             let number = save.filter(|(name, _)| *name == step.name).map(|(_, number)| number);
             let taken = match (self.runs.get(&step.name), before.get(&step.name)) {
+                // A sweep runs again, and keeps the trials that it has finished.
+                (Some((run, _)), _) if step.sweep.is_some() => {
+                    Some(ContinuedStep { run: run.clone(), checkpoints: Vec::new() })
+                }
                 // Stopping the pipeline may have displaced the chosen save, so it is not fetched again.
                 (_, Some(fetched)) if number.is_some() => parse_entry(fetched),
                 (Some((run, RunState::Completed)), _) if number.is_none() => {

@@ -60,7 +60,7 @@ impl PlanCompiler<'_> {
         }
         let fields = self.lenient(component, &[COMPONENT_KEYS, &keys].concat())?;
         let given = std::mem::take(&mut draft.inputs);
-        draft.inherited.always_runs |= fields.read("is_deterministic", Field::boolean)? == Some(false);
+        draft.inherited.read_determinism(&fields)?;
         draft.inputs = self.bind_inputs(&fields, caller.map(|(step, _)| (step, &given)))?;
         draft.outputs = self.read_outputs(&fields)?;
         draft.take(&fields, &keys, &ParentValues::default())?;

@@ -11,6 +11,7 @@ use actix_web::{HttpResponse, post, web};
 use tidegate_admission::{AdmittedJob, Submissions, SubmitPurpose};
 use tidegate_api::{SubmitAnswer, SubmitRequest};
 use tidegate_reconcile::admit_request;
+use tidegate_reconcile::trees::reusable::{ReusableWork, count_reusable};
 use tidegate_scheduler::Outcome;
 use tidegate_scheduler::access::principal;
 use tidegate_scheduler::command::ClientCommand;
@@ -44,7 +45,22 @@ pub(super) async fn submit(
 ) -> ApiResult {
     let mut admitted = admit(app, caller, key, request).await?;
     admitted.warnings.extend(warnings);
-    Ok(build_response(queue_run(app, caller, key, admitted).await?))
+    let reusable = find_reusable(app, caller, &admitted).await;
+    let mut answer = queue_run(app, caller, key, admitted).await?;
+    if !answer.known {
+        answer.reusable_steps = Some(reusable.steps).filter(|steps| *steps > 0);
+        answer.reusable_trials = Some(reusable.trials).filter(|trials| *trials > 0);
+    }
+    Ok(build_response(answer))
+}
+
+/// Counts what reuse would skip. That is only a hint, so an error does not refuse the run.
+async fn find_reusable(app: &App, caller: &Caller, admitted: &AdmittedJob) -> ReusableWork {
+    let Some(plan) = &admitted.plan else { return ReusableWork::default() };
+    Box::pin(count_reusable(app, caller.user(), &admitted.job, plan)).await.unwrap_or_else(|error| {
+        tracing::warn!(run = admitted.job.name, %error, "the reusable steps cannot be counted");
+        ReusableWork::default()
+    })
 }
 
 pub(super) async fn admit(
@@ -89,5 +105,5 @@ pub(crate) async fn queue_run(
 
 pub(super) fn describe_new_run(name: String, workspace: String, warnings: Vec<String>) -> SubmitAnswer {
     let url = format!("/api/v1/runs/{name}?workspace={workspace}");
-    SubmitAnswer { name, workspace, known: false, url, warnings }
+    SubmitAnswer { name, workspace, known: false, url, warnings, reusable_steps: None, reusable_trials: None }
 }

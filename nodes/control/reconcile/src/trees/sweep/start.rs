@@ -2,7 +2,7 @@
 
 use super::facts::SweepSnapshot;
 use crate::error::{ReconcileResult, internal};
-use crate::services::run_blocking;
+use crate::services::{Services, run_blocking};
 use crate::trees::freshness::FreshnessCheck;
 use crate::trees::installed_packages::InstalledPackages;
 use crate::trees::pipeline::{OpenPipeline, send};
@@ -52,6 +52,66 @@ struct AdmittedTrial {
     policy: ContentId,
 }
 
+/// The earlier trials whose results a sweep takes.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum ReuseScope {
+    Nothing,
+    /// The trials of the sweep that this one continues.
+    Sweep(RunId),
+    Workspace,
+}
+
+impl ReuseScope {
+    fn of(parent: &OpenPipeline<'_>, planned: &PlannedStep, state: &State) -> ReuseScope {
+        if planned.asks_for_reuse && !parent.plan.force_rerun {
+            return ReuseScope::Workspace;
+        }
+        let name = planned.completed_run.as_ref();
+        let continued = name.and_then(|name| state.find_run(&parent.submit.workspace, name));
+        continued.map_or(ReuseScope::Nothing, |(sweep, _)| ReuseScope::Sweep(sweep))
+    }
+
+    fn contains(self, state: &State, trial: RunId) -> bool {
+        match self {
+            ReuseScope::Nothing => false,
+            ReuseScope::Sweep(sweep) => state.trees().parent(trial) == Some(sweep),
+            ReuseScope::Workspace => true,
+        }
+    }
+}
+
+/// Counts the trials of the sweep `planned`, whose job is `job`, that have a fresh result from an earlier sweep.
+pub(in crate::trees) async fn count_reusable_trials(
+    check: &FreshnessCheck<'_>,
+    submissions: &Submissions<'_>,
+    parent: &Submit,
+    planned: &PlannedStep,
+    job: CommandJob,
+) -> ReconcileResult<u32> {
+    let sweep = planned.sweep.as_ref().ok_or_else(|| internal("the step is no sweep"))?;
+    let state = check.app.read(|core| core.state().fork()).await?;
+    let admitted = AdmittedTrial::of(check.app, submissions, parent, planned, job, &state).await?;
+    if admitted.why_never.is_some() {
+        return Ok(0);
+    }
+    if sweep.sampling == Sampling::Bayesian {
+        let points = admitted.find_earlier_points(ReuseScope::Workspace, check, &state, &[]).await?;
+        return Ok(sweep.rules.trials.min(points.len() as u32));
+    }
+
+    let mut sampler = sweep.sampler();
+    let mut runs = Vec::new();
+    for position in 0..sweep.rules.trials {
+        // Yield, because there may be thousands of trials and this thread also serves other requests.
+        tokio::task::yield_now().await;
+        let job = admitted.derive_job(parent.name.clone(), &sampler.propose(position, &[]))?;
+        let earlier = admitted.list_earlier(ReuseScope::Workspace, &state, admitted.key_of(&job)?);
+        runs.extend(earlier.first().map(|trial| trial.id));
+    }
+    let stale = Box::pin(check.explain_stale(&admitted.job, &admitted.pinned, runs)).await?;
+    Ok(stale.iter().filter(|why| why.is_none()).count() as u32)
+}
+
 impl TrialStarter {
     pub(super) async fn start(
         &mut self,
@@ -63,7 +123,11 @@ impl TrialStarter {
         let (sweep, planned) = parent.plan.sweep().ok_or_else(|| internal("the plan has no sweep"))?;
         let admitted = match self.admitted.take().filter(|admitted| admitted.at.elapsed() < ADMISSION_HOLDS) {
             Some(admitted) => Ok(admitted),
-            None => AdmittedTrial::of(parent, sweep, planned, &now.state).await,
+            None => {
+                let submissions = Submissions::of_stored(&parent.app.admission, &parent.owner);
+                let job = planned.job.clone();
+                AdmittedTrial::of(parent.app, &submissions, &parent.submit, planned, job, &now.state).await
+            }
         };
         // Trials that resume were admitted before, so only new ones depend on this admission.
         let admitted = admitted.map(|admitted| &*self.admitted.insert(admitted));
@@ -80,12 +144,13 @@ impl TrialStarter {
         }
         let admitted = admitted?;
         let check = &FreshnessCheck::new(parent.app);
+        let scope = ReuseScope::of(parent, planned, &now.state);
         let mut sampler = self.sampler.take().unwrap_or_else(|| sweep.sampler());
         let points: Vec<Value> = if sweep.sampling == Sampling::Bayesian {
             new.truncate(BAYESIAN_AT_ONCE);
             let mut trials = outcomes(sweep, now, curves);
             let mut earlier =
-                admitted.find_earlier_points(parent, check, &now.state, &trials).await?.into_iter();
+                admitted.find_earlier_points(scope, check, &now.state, &trials).await?.into_iter();
             let positions = new.clone();
             let propose = move || {
                 let point = |at| {
@@ -102,7 +167,7 @@ impl TrialStarter {
             new.iter().map(|at| sampler.propose(*at, &[])).collect()
         };
         let submit = |(at, point)| async move {
-            send(parent.app, admitted.build_trial(parent, check, sweep, &now.state, at, point).await?).await
+            send(parent.app, admitted.build_trial(parent, check, scope, &now.state, at, point).await?).await
         };
         join_all(new.into_iter().zip(points).map(submit)).await.into_iter().collect()
     }
@@ -122,26 +187,24 @@ fn outcomes(sweep: &SweepSettings, now: &SweepSnapshot, curves: &[Curve]) -> Vec
 
 impl AdmittedTrial {
     async fn of(
-        parent: &OpenPipeline<'_>,
-        sweep: &SweepSettings,
+        app: &Services,
+        submissions: &Submissions<'_>,
+        parent: &Submit,
         planned: &PlannedStep,
+        mut job: CommandJob,
         state: &State,
     ) -> ReconcileResult<AdmittedTrial> {
-        let app = parent.app;
-        let workspace = &parent.submit.workspace;
-        let mut job = planned.job.clone();
+        let sweep = planned.sweep.as_ref().ok_or_else(|| internal("the step is no sweep"))?;
+        let workspace = &parent.workspace;
         job.display_name = None;
-        let submissions = Submissions::of_stored(&app.admission, &parent.owner);
-        let name = step::pick_unused_name(state, &parent.submit, &planned.name);
-        let AdmittedCommand { job, pinned, .. } =
-            step::admit_below(&submissions, &parent.submit, &name, job).await?;
+        let name = step::pick_unused_name(state, parent, &planned.name);
+        let AdmittedCommand { job, pinned, .. } = step::admit_below(submissions, parent, &name, job).await?;
         let packages = InstalledPackages::inspect(app, &job, &pinned).await?;
         let why_never =
             reuse::explain_never_reused(app, planned, &job, &pinned).await?.or(packages.why_unknown);
-        let secrets =
-            Vec::from_iter(pinned.secrets().iter().map(|name| {
-                state.secrets().resolve(&parent.owner, workspace, name).map(|secret| secret.set)
-            }));
+        let secrets = Vec::from_iter(pinned.secrets().iter().map(|name| {
+            state.secrets().resolve(submissions.user(), workspace, name).map(|secret| secret.set)
+        }));
         let circumstances = json!([workspace, packages.identity, secrets]);
         let objective = json!([sweep.metric, sweep.rules.goal]);
         Ok(AdmittedTrial {
@@ -176,12 +239,12 @@ impl AdmittedTrial {
     /// Bayesian sweep starts with these.
     async fn find_earlier_points(
         &self,
-        parent: &OpenPipeline<'_>,
+        scope: ReuseScope,
         check: &FreshnessCheck<'_>,
         state: &State,
         own: &[TrialOutcome],
     ) -> ReconcileResult<Vec<Value>> {
-        if parent.plan.force_rerun || self.why_never.is_some() {
+        if scope == ReuseScope::Nothing || self.why_never.is_some() {
             return Ok(Vec::new());
         }
         let mut seen: HashSet<Value> = own.iter().map(|(point, _)| point.clone()).collect();
@@ -189,7 +252,7 @@ impl AdmittedTrial {
             .trees()
             .marked(self.family)
             .take(TRIAL_LIMIT as usize)
-            .filter(|run| self.is_finished(state, *run))
+            .filter(|run| scope.contains(state, *run) && self.is_finished(state, *run))
             .filter_map(|run| Some((run, state.trees().trial(run)?.values.parse::<Value>().ok()?)))
             .filter(|(_, point)| !seen.contains(point))
             .unzip();
@@ -198,38 +261,60 @@ impl AdmittedTrial {
         Ok(fresh.rev().filter(|point| seen.insert(point.clone())).collect())
     }
 
-    async fn build_trial(
-        &self,
-        parent: &OpenPipeline<'_>,
-        check: &FreshnessCheck<'_>,
-        sweep: &SweepSettings,
-        state: &State,
-        position: u32,
-        point: Value,
-    ) -> ReconcileResult<TreeCommand> {
+    /// Returns the job of the trial `name`, which has the values of `point`.
+    fn derive_job(&self, name: String, point: &Value) -> ReconcileResult<Box<Submit>> {
         let mut job = self.job.clone();
-        job.name = step::pick_unused_name(state, &parent.submit, &(position + 1).to_string());
+        job.name = name;
         let mut command = self.pinned.clone();
-        for (name, value) in SweepSettings::inputs(&point) {
+        for (name, value) in SweepSettings::inputs(point) {
             command.inputs.insert(name.clone(), JobInput::Literal(value));
         }
         command.fill_name(&job.name);
         job.body = serde_json::to_vec(&command).map_err(internal)?;
         job.digest = Digest::of(&job.body).into();
+        Ok(job)
+    }
+
+    /// Returns the cache key that is shared by the trials with the same result as `job`.
+    fn key_of(&self, job: &Submit) -> ReconcileResult<ContentId> {
+        Ok(reuse::cache_key(json!([self.circumstances, reuse::flatten_content(&job.body, &job.settings)?])))
+    }
+
+    /// Lists the finished trials in `scope` that have the cache key `same`, newest first.
+    fn list_earlier(&self, scope: ReuseScope, state: &State, same: ContentId) -> Vec<EarlierStep> {
+        let marked = state.trees().marked(same).take(reuse::SEARCHED);
+        marked
+            .filter(|run| scope.contains(state, *run) && self.is_finished(state, *run))
+            .take(reuse::TRIED)
+            .filter_map(|run| EarlierStep::of(state, run))
+            .filter(|earlier| !earlier.has_children)
+            .collect()
+    }
+
+    async fn build_trial(
+        &self,
+        parent: &OpenPipeline<'_>,
+        check: &FreshnessCheck<'_>,
+        scope: ReuseScope,
+        state: &State,
+        position: u32,
+        point: Value,
+    ) -> ReconcileResult<TreeCommand> {
+        let (sweep, _) = parent.plan.sweep().ok_or_else(|| internal("the plan has no sweep"))?;
+        let name = step::pick_unused_name(state, &parent.submit, &(position + 1).to_string());
+        let mut job = self.derive_job(name, &point)?;
         let trial = Some(TrialRecord { values: point.to_string(), verdict: None });
         let mut record = StepRecord { position, trial, ..StepRecord::default() };
         let mut result = None;
-        record.why_run.clone_from(&self.why_never);
+        record.why_run = self.why_never.clone().filter(|_| scope != ReuseScope::Nothing);
         if self.why_never.is_none() {
-            let same = reuse::cache_key(json!([
-                self.circumstances,
-                reuse::flatten_content(&job.body, &job.settings)?
-            ]));
+            let same = self.key_of(&job)?;
             record.marks.push(same);
             record.marks.extend(sweep.rules.policy.map(|_| self.policy));
             record.marks.extend((sweep.sampling == Sampling::Bayesian).then_some(self.family));
-            if !parent.plan.force_rerun {
-                result = self.find_earlier_result(check, state, same, &mut record).await?;
+            if scope != ReuseScope::Nothing {
+                let earlier = self.list_earlier(scope, state, same);
+                result = self.choose_result(check, state, earlier, &mut record).await?;
             }
         }
         if result.is_some() {
@@ -238,20 +323,13 @@ impl AdmittedTrial {
         Ok(TreeCommand::Step { parent: parent.id, job, record, result })
     }
 
-    async fn find_earlier_result(
+    async fn choose_result(
         &self,
         check: &FreshnessCheck<'_>,
         state: &State,
-        same: ContentId,
+        earlier: Vec<EarlierStep>,
         record: &mut StepRecord,
     ) -> ReconcileResult<Option<RunResult>> {
-        let finished =
-            state.trees().marked(same).take(reuse::SEARCHED).filter(|run| self.is_finished(state, *run));
-        let earlier: Vec<_> = finished
-            .take(reuse::TRIED)
-            .filter_map(|run| EarlierStep::of(state, run))
-            .filter(|earlier| !earlier.has_children)
-            .collect();
         match reuse::choose(check, &self.job, &self.pinned, earlier).await? {
             Some(ReuseVerdict::Reused { original, result }) => {
                 record.reused_from = Some(original);

@@ -23,7 +23,6 @@ const SPECIFICATION: FieldTable = &[
     // The Azure ML client has already merged these files into the code.
     ("additional_includes", ReadOnly),
     ("type", Or("command", &Same)),
-    ("is_deterministic", Unless("true", &Same)),
     ("jobs", Each(&STEP)),
     ("mini_batch_size", Unless("0", &Text)),
     ("", With(PARALLEL)),
