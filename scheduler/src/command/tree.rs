@@ -54,6 +54,10 @@ pub struct StepRecord {
     /// The trial data if the step is a trial of a sweep, otherwise `None`.
     #[serde(default)]
     pub trial: Option<TrialRecord>,
+    /// Whether the step reads the partial result of a step that has failed. A retry drops it, so that it is submitted
+    /// again with that step's new result.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_provisional: bool,
 }
 
 /// The data that is stored about a sweep's trial in addition to its run.

@@ -29,6 +29,10 @@ pub const VM_LIFECYCLE: u32 = 8;
 #[doc(hidden)]
 pub const ISOLATION: u32 = 8;
 
+/// The machine version from which a retry drops a provisional step.
+#[doc(hidden)]
+pub const PROVISIONAL_STEPS: u32 = 8;
+
 /// The error returned when the cluster's machine version requires a later release than this build.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error, Serialize, Deserialize)]
 #[error(

@@ -71,6 +71,10 @@ class Journal:
             if int(path.name) >= self.count:
                 path.unlink()
 
+    def forget_incomplete(self) -> None:
+        """Gives another chance to the mini-batches that have returned too few rows."""
+        self.records = {index: record for index, record in self.records.items() if record["scored"] == record["read"]}
+
     def whole_segments(self, heads: list[dict[str, Any]]) -> int:
         """A segment counts only if the files from before it are there too, which agents up to 0.3.0 did not ensure."""
         present = self.output_sizes()

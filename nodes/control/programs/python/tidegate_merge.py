@@ -47,15 +47,17 @@ class Totals:
 def gather_files(shards: list[Path]) -> list[str]:
     """Copies what the scripts wrote to the step's outputs. Returns warnings."""
     clashes = []
+    written = set()
     for shard in shards:
         for source in walk_files(shard / "outputs"):
             below = source.relative_to(shard / "outputs")
             target = Path(os.environ[f"AZURE_ML_OUTPUT_{below.parts[0]}"], *below.parts[1:])
-            if target.exists() and not filecmp.cmp(source, target, shallow=False):
+            if target in written and not filecmp.cmp(source, target, shallow=False):
                 clashes.append(below)
                 target = Path("outputs", f"shard-{shard.name}", below)
             target.parent.mkdir(parents=True, exist_ok=True)
             shutil.copyfile(source, target)
+            written.add(target)
     return [f"several shards wrote {clashes[0]}, so later files of one name are in outputs/shard-N"] if clashes else []
 
 
@@ -109,9 +111,12 @@ def main() -> int:
                 by_index[record["index"]] = {**record, "segment": segment, "position": position}
                 position += record["bytes"]
     if any(plan != plans[0] for plan in plans) or len(by_index) != plans[0]["batches"]:
-        sys.exit("error: the shards did not see the same input; submit the step again with `force_rerun` once it stays unchanged")
+        sys.exit("error: the shards did not see the same input; submit the job again once it stays unchanged")
     records = [by_index[index] for index in range(len(by_index))]
     os.makedirs("outputs", exist_ok=True)
+    # An earlier merge may have left these, and rows are appended.
+    for earlier in filter(None, [options.rows, Path("outputs/failed.jsonl")]):
+        earlier.unlink(missing_ok=True)
     warnings = gather_files(shards)
     totals = Totals(records)
     if options.rows:
@@ -119,6 +124,8 @@ def main() -> int:
     report_failures(records)
     fault = totals.excess(plans[0], len(records))
     fault = fault or (None if totals.scored else "nothing was scored" if records else "the input is empty")
+    if not fault and plans[0]["needs_all"] and totals.scored < totals.read:
+        fault = "`tidegate run retry` scores the failed items again, and `error_threshold` allows some"
     warnings += report_notes(plans[0]["notes"] + [note for record in records for note in record.get("notes", [])])
     returned = sum(record.get("returned", record["scored"]) for record in records)
     # A model returns a row for each row of a file. What the rows of a script stand for is unknown.

@@ -14,7 +14,7 @@ import time
 from collections import Counter, deque
 from multiprocessing.connection import Connection, wait
 from pathlib import Path
-from typing import Any
+from typing import Any, Iterator
 
 from tidegate_columns import TableError
 from tidegate_journal import Journal, walk_files
@@ -28,6 +28,8 @@ from tidegate_tables import Purpose, TableReader
 OUTPUTS = "@tidegate-outputs@"
 # Later faults get one line each.
 TRACEBACKS = 5
+# The exit code of a shard that has tried all its mini-batches and has failed items. Its results are still merged.
+HAS_FAILED_ITEMS = 3
 # Azure ML's runner reads these among the script's arguments.
 WITHOUT_EFFECT = [
     "--task_overhead_timeout",
@@ -84,19 +86,26 @@ class Plan:
             return list_table_files(self.root)
         if not self.root.is_dir():
             return [self.root]
-        links: list[Path] = []
-        files = list(walk_files(self.root, self.report_unlisted, links.append))
-        if links:
-            more = f" and {len(links) - 1} more" if len(links) > 1 else ""
-            self.notes.append(f"links to directories are not followed, so the files in {self.name(links[0])}{more} are skipped")
-        return files
+        return list(self.walk(self.root, {self.root.resolve()}))
 
-    def report_unlisted(self, error: OSError) -> None:
-        """A closed directory, such as `lost+found`, is only noted. Any other error would hide items that should be scored."""
-        what = f"the directory {self.name(Path(error.filename))} of the input cannot be listed: {error.strerror}"
-        if not isinstance(error, PermissionError):
-            raise ScriptError(f"{what}; check its datastore, and retry the run")
-        self.notes.append(f"{what}; its files are skipped")
+    def walk(self, folder: Path, seen: set[Path]) -> Iterator[Path]:
+        """Follows links to directories, unless their files are listed under another name. `seen` has the tops of those."""
+        links: list[Path] = []
+        yield from walk_files(folder, self.refuse_unlisted, links.append)
+        for link in links:
+            target = link.resolve()
+            if seen.isdisjoint([target, *target.parents]):
+                if any(target in top.parents for top in seen):
+                    raise ScriptError(f"the link {self.name(link)} leads to a directory above other files of the input; remove it")
+                seen.add(target)
+                yield from self.walk(link, seen)
+
+    def refuse_unlisted(self, error: OSError) -> None:
+        """Such a directory would hide items that should be scored. `lost+found` belongs to the file system."""
+        folder = Path(error.filename)
+        if folder.name != "lost+found":
+            what = f"the directory {self.name(folder)} of the input cannot be listed: {error.strerror}"
+            raise ScriptError(f"{what}; check its permissions and its datastore, and retry the run")
 
     def name(self, path: Path) -> str:
         return os.path.relpath(path, self.root) if path != self.root else path.name
@@ -185,6 +194,8 @@ class Shard:
         self.number = int(os.environ["TIDEGATE_ARRAY_INDEX"])
         count = int(os.environ["TIDEGATE_ARRAY_COUNT"])
         self.journal = Journal(Path(os.environ["TIDEGATE_CHECKPOINT_DIR"]), self.plan.digest)
+        if limits["needs_all"]:
+            self.journal.forget_incomplete()
         self.own = range(self.number, len(self.plan.batches), count)
         self.waiting = deque(index for index in self.own if index not in self.journal.records)
         self.totals = Totals(self.journal.records.values())
@@ -221,7 +232,8 @@ class Shard:
             "script": self.options.script,
         }
         (target / "shard.json").write_text(json.dumps({**plan, **self.limits}))
-        return 0
+        # Only a shard that has failed is retried.
+        return HAS_FAILED_ITEMS if self.limits["needs_all"] and self.totals.scored < self.totals.read else 0
 
     def turn(self) -> None:
         starting = sum(not worker.is_ready for worker in self.workers)
@@ -300,15 +312,17 @@ def main() -> int:
     arguments = sys.argv[split + 1 :]
     azure = argparse.ArgumentParser("program_arguments", add_help=False, allow_abbrev=False)
     azure.add_argument("--allowed_failed_count", type=int, default=options.mini_batch_error_threshold)
-    azure.add_argument("--allowed_failed_percent", type=float, default=100)
+    azure.add_argument("--allowed_failed_percent", type=float)
     azure.add_argument("--append_row_dataframe_header", default="False")
     given = azure.parse_known_args(arguments)[0]
     if idle := [name for name in WITHOUT_EFFECT if name in arguments]:
         print(f"warning: only the script gets {', '.join(idle)}; Tidegate has no such setting", file=sys.stderr)
+    items, mini_batches, percent = options.error_threshold, given.allowed_failed_count, given.allowed_failed_percent
     limits = {
-        "items": options.error_threshold,
-        "mini_batches": given.allowed_failed_count,
-        "percent": given.allowed_failed_percent,
+        "needs_all": items is None and mini_batches is None and percent is None,
+        "items": -1 if items is None else items,
+        "mini_batches": -1 if mini_batches is None else mini_batches,
+        "percent": 100 if percent is None else percent,
         "header": given.append_row_dataframe_header.lower() == "true",
     }
     try:

@@ -8,6 +8,7 @@ mod installed_packages;
 mod item_counts;
 mod kept;
 mod models;
+mod partial_results;
 pub mod pipeline;
 pub(crate) mod plans;
 pub mod preview;

@@ -186,13 +186,20 @@ impl State {
         element: Option<u32>,
         context: &mut ApplyContext<'_>,
     ) -> Result<u64, Refusal> {
-        let is_refused =
-            |run: &Run| !run.has_pool() && run.ending().is_some_and(|ending| ending != Ending::Completed);
-        if self.has_steps(id) || !self.runs.get(id).is_some_and(is_refused) {
+        let is_provisional = self.trees.step(id).is_some_and(|step| step.is_provisional);
+        let is_placeholder = |run: &&Run| {
+            let has_failed = run.ending().is_some_and(|ending| ending != Ending::Completed);
+            has_failed && (!run.has_pool() || is_provisional && run.ended.is_some())
+        };
+        let Some(run) = self.runs.get(id).filter(is_placeholder).filter(|_| !self.has_steps(id)) else {
             return self.retry_elements(id, element, context);
+        };
+        // A run that ended in this same entry may still be in the index, which could not locate it afterwards.
+        if run.has_pool() && run.ended == Some(self.now) {
+            context.touch(IndexUpdate::Order(run.pool));
         }
-        // This is a placeholder for a step that could not be submitted, or for a stopped trial. Dropping it makes the
-        // driver submit the step again.
+        // This stands for a step that could not be submitted, a stopped trial, or a step whose input is about to change.
+        // Dropping it makes the driver submit the step again.
         self.trees.revise(self.trees.parent(id), self.applied);
         self.forget_runs(vec![id], context);
         Ok(1)

@@ -15,6 +15,7 @@ use crate::error::CliError;
 use crate::global_options::GlobalOptions;
 use crate::output::{OutputFormat, note};
 use crate::run_files::find_checkpoint_dir;
+use crate::table::count;
 use crate::upload::{GatheredFiles, gather_pipeline_as, send_files};
 use serde_json::{Value, json};
 use std::collections::{BTreeMap, BTreeSet};
@@ -25,8 +26,7 @@ use tidegate_spec::changes::{mentions, set, set_entry};
 use tidegate_spec::recorded::CHECKOUT;
 use tidegate_spec::shell_record::{ShellRecord, UnusedEnvironment};
 use tidegate_spec::{
-    CommandJob, CompiledPipeline, DataPath, PipelineDocument, PipelinePlan, SpecError,
-    SpecProblem, nearest,
+    CommandJob, CompiledPipeline, DataPath, PipelineDocument, PipelinePlan, SpecError, SpecProblem, nearest,
 };
 use tidegate_store::IgnoredPath;
 use tidegate_types::asset::AssetKind;
@@ -497,9 +497,13 @@ pub(super) fn compile(document: &PipelineDocument, client: &Client) -> Result<Co
 /// Says how much of the submitted run has run before, if anything.
 fn note_reusable(answer: &SubmitAnswer) {
     let parts = [(answer.reusable_steps, "step"), (answer.reusable_trials, "trial")];
-    let parts: Vec<String> = parts.into_iter().filter_map(|(n, what)| Some(count(n? as usize, what))).collect();
+    let parts: Vec<String> =
+        parts.into_iter().filter_map(|(n, what)| Some(count(n? as usize, what))).collect();
     if !parts.is_empty() {
-        note(format_args!("--reuse would skip {} that ran before with the same code and inputs", parts.join(" and ")));
+        note(format_args!(
+            "--reuse would skip {} that ran before with the same code and inputs",
+            parts.join(" and ")
+        ));
     }
 }
 

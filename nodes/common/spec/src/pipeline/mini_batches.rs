@@ -235,15 +235,19 @@ fn read_fault_options(step: &Fields<'_>) -> Result<ShardOptions, SpecError> {
     let levels = ["debug", "info", "warning"].map(|level| (level, level));
     let level = present(step, "logging_level")
         .map_or(Ok("info"), |field| field.parse_choice(&levels, str::to_lowercase))?;
-    Ok(vec![
+    let mut options = vec![
         ("concurrency", number(present(step, "max_concurrency_per_instance"), 1, 1024, 1)?),
         ("retries", number(retry("max_retries"), 0, 1000, 2)?),
         ("timeout", retry("timeout").map_or(Ok(0), |field| field.duration(1))?.to_string()),
-        ("error-threshold", number(present(step, "error_threshold"), -1, i64::MAX, -1)?),
-        (
-            "mini-batch-error-threshold",
-            number(present(step, "mini_batch_error_threshold"), -1, i64::MAX, -1)?,
-        ),
         ("logging-level", level.to_uppercase()),
-    ])
+    ];
+    // The shards must know whether any threshold is stated, because otherwise no item may fail.
+    for (option, key) in
+        [("error-threshold", "error_threshold"), ("mini-batch-error-threshold", "mini_batch_error_threshold")]
+    {
+        if let Some(field) = present(step, key) {
+            options.push((option, field.integer(-1, i64::MAX)?.to_string()));
+        }
+    }
+    Ok(options)
 }

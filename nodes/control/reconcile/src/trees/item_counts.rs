@@ -1,6 +1,7 @@
 //! Builds the sentences for a pipeline's result that report how many items its parallel steps have read, scored and
 //! failed, or why a shard has failed.
 
+use super::partial_results::HAS_FAILED_ITEMS;
 use super::pipeline::OpenPipeline;
 use crate::error::ReconcileResult;
 use crate::runs::credentials::FileAudience;
@@ -60,7 +61,9 @@ async fn explain_failed_shard(pipeline: &OpenPipeline<'_>, step: usize) -> Recon
     let Some((run, count)) = app.read(find).await? else { return Ok(None) };
     for element in 0..count {
         let last = history::load_attempts(app, Slot { run, element }).await?.pop();
-        if let Some(last) = last.filter(|last| last.exit_code().is_some_and(|code| code != 0)) {
+        // The merge reports failed items.
+        let has_crashed = |code: i32| code != 0 && code != HAS_FAILED_ITEMS;
+        if let Some(last) = last.filter(|last| last.exit_code().is_some_and(has_crashed)) {
             return Ok(last
                 .read_last_error(app)
                 .await

@@ -1,6 +1,7 @@
 //! Carries out the decisions of the core's step graph for one pipeline.
 
 use super::freshness::{self, CheckedRun, FreshnessCheck};
+use super::partial_results::{excuse_shards, find_shards};
 use super::results::{find_output, load_results, require_output, store_workdir};
 use super::sweep::{self, SweepMemory};
 use super::{models, step, time_limit};
@@ -123,7 +124,7 @@ async fn advance<'a>(
     };
     let Some((revision, children, time_left)) = app.read(look).await? else { return Ok(()) };
     let mut faults = pipeline.register_models(&children, false).await?;
-    match pipeline.graph.next(&children) {
+    match pipeline.graph.next(&excuse_shards(pipeline, &children).await?) {
         // The core cancels the steps of a failed parent, and ends the parent after its last step has ended.
         None | Some(TreeAction::Submit(_)) if time_left.is_zero() => {
             let faults = limit.map(time_limit::format_limit_reached).into_iter().chain(faults).collect();
@@ -133,7 +134,8 @@ async fn advance<'a>(
         None => Ok(()),
         Some(TreeAction::Submit(positions)) => {
             let check = FreshnessCheck::new(app).within(time_left);
-            let submitted = stream::iter(positions).map(|position| step::submit(pipeline, &check, position));
+            let submitted =
+                stream::iter(positions).map(|position| step::submit(pipeline, &check, &children, position));
             submitted.buffered(AT_ONCE).collect::<Vec<_>>().await.into_iter().collect()
         }
         Some(TreeAction::Cancel(positions)) => {
@@ -321,15 +323,19 @@ impl<'a> OpenPipeline<'a> {
     }
 
     /// Builds the result of the pipeline, which fails if there are `faults`. A pipeline that has not completed still
-    /// has the outputs of the steps that have.
+    /// has the outputs of the steps that have, and the rows that a failed parallel step has merged.
     async fn build_result(
         &self,
         ending: Ending,
         children: &[ChildState],
         mut faults: Vec<String>,
     ) -> ReconcileResult<RunResult> {
-        let is_completed = |step: &usize| children[*step] == ChildState::Ended(Ending::Completed);
-        let sources = self.plan.outputs.values().map(|from| from.step).filter(is_completed);
+        let has_outputs = |step: &usize| match children[*step] {
+            ChildState::Ended(Ending::Completed) => true,
+            ChildState::Ended(Ending::Failed) => find_shards(&self.plan.steps[*step]).is_some(),
+            _ => false,
+        };
+        let sources = self.plan.outputs.values().map(|from| from.step).filter(has_outputs);
         let mut results = self.load_results(sources.collect()).await?;
         for (name, from) in self.plan.outputs.iter().filter(|(_, from)| from.output.is_none()) {
             let Some(result) = results.get_mut(&from.step) else { continue };

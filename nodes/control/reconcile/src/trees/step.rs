@@ -15,6 +15,7 @@ use tidegate_scheduler::State;
 use tidegate_scheduler::command::{RunResult, Scheduling, StepRecord, Submit, TreeCommand};
 use tidegate_scheduler::job::Ending;
 use tidegate_scheduler::resources::Need;
+use tidegate_scheduler::tree::ChildState;
 use tidegate_spec::{CommandJob, PipelineBody, PipelinePlan, PlannedStep, StepOutput};
 use tidegate_store::{ContentAddress, Digest, FolderTree};
 use tidegate_wire::artifacts::Artifacts;
@@ -23,11 +24,12 @@ use tidegate_wire::artifacts::Artifacts;
 pub(super) async fn submit(
     pipeline: &OpenPipeline<'_>,
     check: &FreshnessCheck<'_>,
+    children: &[ChildState],
     position: u32,
 ) -> ReconcileResult<()> {
     let step = &pipeline.plan.steps[position as usize];
     let name = free_name(pipeline.app, &pipeline.submit, step).await?;
-    let problem = match admit_and_send(pipeline, check, position, &name).await {
+    let problem = match admit_and_send(pipeline, check, children, position, &name).await {
         Err(problem) if !problem.is_transient() => problem,
         done => return done,
     };
@@ -65,6 +67,7 @@ pub(super) fn pick_unused_name(state: &State, parent: &Submit, step: &str) -> St
 async fn admit_and_send(
     pipeline: &OpenPipeline<'_>,
     check: &FreshnessCheck<'_>,
+    children: &[ChildState],
     position: u32,
     name: &str,
 ) -> ReconcileResult<()> {
@@ -77,8 +80,10 @@ async fn admit_and_send(
         return send(app, TreeCommand::Step { parent: pipeline.id, job, record, result: None }).await;
     }
     let submissions = Submissions::of_stored(&app.admission, &pipeline.owner);
-    let (job, record, result) =
+    let (job, mut record, result) =
         admit(check, &submissions, &pipeline.submit, &pipeline.plan, position, name, job).await?;
+    record.is_provisional =
+        step.needs().iter().any(|need| children[*need] == ChildState::Ended(Ending::Failed));
     send(app, TreeCommand::Step { parent: pipeline.id, job, record, result }).await
 }
 
@@ -98,7 +103,8 @@ pub(super) async fn admit(
     // The dry run of a sweep shows one trial.
     let planned = &plan.steps[position as usize];
     if planned.sweep.is_some() {
-        let why_run = planned.asks_for_reuse.then(|| "it is a sweep, whose trials are reused one by one".to_owned());
+        let why_run =
+            planned.asks_for_reuse.then(|| "it is a sweep, whose trials are reused one by one".to_owned());
         return Ok((job, StepRecord { position, why_run, ..StepRecord::default() }, None));
     }
     let (record, result) = reuse::look_up(check, submissions.user(), plan, position, &job, &pinned).await?;
