@@ -11,7 +11,6 @@ input_data: ${{inputs.flowers}}
 mini_batch_size: 1
 resources: {instance_count: 2}
 max_concurrency_per_instance: 2
-error_threshold: 0
 retry_settings: {max_retries: 2, timeout: 60}
 task:
   code: src

@@ -74,7 +74,7 @@ groups:
         for: 10m
         labels: {severity: warning}
         annotations:
-          summary: "The controller at {{ $labels.instance }} uses most of its machine's memory. Lower `retention.runs`, or add memory."
+          summary: "The controller at {{ $labels.instance }} uses most of its machine's memory. Set or lower `retention.runs`, or add memory."
       - alert: TidegateBackupOld
         expr: time() - max by (job) (tidegate_backup_timestamp_seconds) > 2 * 86400
         for: 1h

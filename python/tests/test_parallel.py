@@ -51,26 +51,32 @@ def scandir(path, real=os.scandir):
         raise OSError(int(sys.argv[1]), "mocked", path)
     return real(path)
 os.scandir = scandir
-print(Plan(argparse.Namespace(input="in", partition_key=[], unit="files", size=1)).notes)
+print(*Plan(argparse.Namespace(input="in", partition_key=[], unit="files", size=1)).files)
 """
 
 
-@pytest.mark.parametrize(("error", "exit_code"), [(errno.EIO, 1), (errno.EACCES, 0)])
-def test_a_directory_that_cannot_be_listed_is_reported(tmp_path: Path, error: int, exit_code: int) -> None:
-    (tmp_path / "in/part").mkdir(parents=True)
+def list_input(folder: Path, error: int = errno.EACCES) -> subprocess.CompletedProcess[str]:
     variables = {**os.environ, "PYTHONPATH": str(REPOSITORY / "nodes/control/programs/python")}
     command = [sys.executable, "-B", "-c", UNLISTED, str(error)]
-    ended = subprocess.run(command, cwd=tmp_path, env=variables, capture_output=True, text=True, check=False)
-    assert "the directory part of the input cannot be listed" in ended.stdout + ended.stderr
-    assert ended.returncode == exit_code
+    return subprocess.run(command, cwd=folder, env=variables, capture_output=True, text=True, check=False)
 
 
-def test_a_symlink_to_a_directory_is_reported(tmp_path: Path) -> None:
-    (tmp_path / "in").mkdir()
-    (tmp_path / "in/linked").symlink_to(tmp_path)
-    variables = {**os.environ, "PYTHONPATH": str(REPOSITORY / "nodes/control/programs/python")}
-    notes = subprocess.check_output([sys.executable, "-B", "-c", UNLISTED], cwd=tmp_path, env=variables, text=True)
-    assert "the files in linked are skipped" in notes
+@pytest.mark.parametrize("error", [errno.EIO, errno.EACCES])
+def test_a_directory_that_cannot_be_listed_is_an_error(tmp_path: Path, error: int) -> None:
+    (tmp_path / "in/part").mkdir(parents=True)
+    ended = list_input(tmp_path, error)
+    assert ended.returncode == 1 and "the directory part of the input cannot be listed" in ended.stderr
+
+
+def test_the_files_behind_a_link_to_a_directory_are_listed_once(tmp_path: Path) -> None:
+    for name in ["in/own/a", "other/b"]:
+        (tmp_path / name).parent.mkdir(parents=True)
+        (tmp_path / name).touch()
+    for link, target in [("in/alias", "in/own"), ("in/linked", "other"), ("in/twice", "other"), ("other/back", "in")]:
+        (tmp_path / link).symlink_to(tmp_path / target)
+    assert list_input(tmp_path).stdout == "in/own/a in/linked/b\n"
+    (tmp_path / "in/up").symlink_to(tmp_path)
+    assert "the link up leads to a directory above" in list_input(tmp_path).stderr
 
 
 FAULTS = """
@@ -88,7 +94,7 @@ def run(paths):
 def test_each_failed_item_is_counted_and_listed(client: tidegate.LocalServer, files: dict[str, str]) -> None:
     keys = {"mini_batch_size": 1, "max_concurrency_per_instance": 2, "retry_settings": {"max_retries": 1, "timeout": 1}}
     output, got = score(client, FAULTS, files, resources={"instance_count": 2}, **keys)
-    assert "Completed" in output and "7 items read, 3 scored, 4 failed" in output
+    assert "Failed" in output and "7 items read, 3 scored, 4 failed" in output
     assert (got / "named/o/rows").read_text() == "a\nflaky\nz\n"
     failed = {line["items"][0]: line["error"] for line in map(json.loads, (got / "outputs/failed.jsonl").read_text().splitlines())}
     assert "SIGABRT" in failed["crashes"] and "more than 1 s" in failed["hangs"]

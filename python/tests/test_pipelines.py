@@ -64,7 +64,7 @@ def test_a_step_is_reused_after_its_result_was_loaded(client):
 
     boxes = tidegate.pipeline(lambda size: tidegate.function(lambda size: Box(size), name="box")(size))
     assert (first := client.submit(boxes(3))).result() == Box(3)
-    assert (again := client.submit(boxes(3))).result() == Box(3)
+    assert (again := client.submit(boxes(3), reuse=True)).result() == Box(3)
     assert again.steps()["box"].details()["notes"] == [f"reused from run {first.name}-box"]
 
 

@@ -46,6 +46,9 @@ pub struct Limits {
     /// driver's `Input::Surveyed`.
     #[serde(default)]
     pub needs_surveys: bool,
+    /// Whether ended runs outlast `retention`. The driver, which can read results, then deletes those that left none.
+    #[serde(default)]
+    pub keeps_results: bool,
 }
 
 fn default_reservation_delay() -> Millis {
@@ -76,6 +79,26 @@ impl Default for Limits {
             retained_runs: 1_000_000,
             machine_version: version::NEWEST,
             needs_surveys: false,
+            keeps_results: false,
         }
+    }
+}
+
+impl Limits {
+    /// Returns these limits with the retention that an operator has set. What is not set removes no run.
+    #[must_use]
+    pub fn with_retention(self, days: Option<u64>, runs: Option<u64>) -> Limits {
+        let age = days.map(|days| Millis::seconds(days.saturating_mul(86_400)));
+        Limits {
+            retention: age.unwrap_or(Limits::default().retention),
+            keeps_results: age.is_none(),
+            retained_runs: runs.unwrap_or(u64::MAX),
+            ..self
+        }
+    }
+
+    /// Returns the time after which the planner removes an ended run, whatever it has left.
+    pub fn max_age(&self) -> Millis {
+        if self.keeps_results { Millis::NEVER } else { self.retention }
     }
 }

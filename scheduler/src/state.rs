@@ -29,6 +29,7 @@ mod predictions;
 pub mod quota;
 pub mod rentals;
 mod restore;
+mod retention;
 pub mod run_quota;
 pub mod runs;
 mod saves;
@@ -375,12 +376,6 @@ impl State {
     /// then listed with the first of them.
     pub fn code_times(&self) -> impl Iterator<Item = (RunId, crate::ids::ContentId)> {
         self.settings.iter().filter_map(|(run, settings)| Some((run, settings.attempts.code_times?)))
-    }
-
-    /// Returns `true` if a client has requested that `run`, or one of its descendants, be kept beyond the time `wall`.
-    pub(crate) fn is_kept(&self, run: RunId, wall: WallMicros) -> bool {
-        let until = self.settings(run).and_then(|settings| settings.keep_until);
-        until.is_some_and(|until| until > wall) || self.trees.children(run).any(|run| self.is_kept(run, wall))
     }
 
     /// Returns the reason, which may be empty, for which a client drained or pruned `pool`. Returns `None` if the pool is

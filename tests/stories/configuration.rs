@@ -57,7 +57,7 @@ fn a_controller_that_joined_has_the_configuration_of_the_cluster() -> Result<()>
     ensure!(doctor.contains(differ) && doctor.contains(difference), "{doctor}");
 
     cluster.tidegate(0, &["config", "unset", "retention.days"])?.succeeded()?;
-    assert_eq!(key(&cluster, joined, "retention.days")?, json!([30, "default", null]));
+    assert_eq!(key(&cluster, joined, "retention.days")?, json!([null, "default", null]));
     let audit = cluster.tidegate(0, &["audit"])?.succeeded()?.stdout;
     ensure!(audit.contains("retention.days=7") && audit.contains("config.unset"), "{audit}");
     cluster.finish()

@@ -30,8 +30,10 @@ fn step(command: &str, needs: &[&str]) -> Value {
     })
 }
 
+/// Submits a pipeline that asks for reuse.
 fn submit(cluster: &TestCluster, name: &str, mut pipeline: Value) -> Result<()> {
     pipeline["type"] = "pipeline".into();
+    pipeline["settings"]["is_deterministic"] = true.into();
     run_stdout(cluster, &format!("submit {} --name {name}", cluster.job(&pipeline.to_string())?)).map(drop)
 }
 
@@ -102,7 +104,7 @@ fn a_retried_pipeline_resumes_at_the_failed_step_and_gets_its_outputs_and_model(
     assert_eq!(std::fs::read_to_string(folder.join("steps/prep/named/o/by"))?, "p-prep\n");
     assert_eq!(cluster.json(["model", "show", "m:1"])?["definition"]["lineage"]["run"], "p-last");
     assert_eq!(run_stdout(&cluster, "model register n --run p --output-name best")?, "n:1\n");
-    assert!(cluster.tidegate(["run", "delete", "p"])?.succeeded()?.stderr.contains("force_rerun"));
+    assert!(cluster.tidegate(["run", "delete", "p"])?.succeeded()?.stderr.contains("with its steps"));
     assert!(!exists(&cluster, "p-prep")? && exists(&cluster, "p-side")?);
     Ok(())
 }

@@ -73,7 +73,7 @@ pub(crate) async fn run_cluster(options: ClusterOptions) -> Result<(), CliError>
     refuse_all_removed(&cluster_file, &data)?;
     let private = config_file.as_deref().into_iter().chain([data.as_path()]);
     tidegate_server::hide_from_runs(&data.join(supervisor::NODES), private).map_err(anyhow::Error::from)?;
-    let retention = RetentionPeriods { runs: config.limits().retention, outputs: config.outputs_retention() };
+    let retention = RetentionPeriods { runs: config.limits().max_age(), outputs: config.outputs_retention() };
     let supervisor = Rc::new(Supervisor::new(data, config, cluster_file, token.clone())?);
     supervisor.refuse_lost_majority()?;
     let tasks: Vec<_> = supervisor

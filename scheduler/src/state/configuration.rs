@@ -84,14 +84,8 @@ impl Configuration {
     /// Returns a copy of `limits` in which the limits that this configuration controls are replaced with its values.
     pub fn limits(&self, limits: &Limits) -> Limits {
         let number = |key| self.values.get(key)?.json.parse::<u64>().ok();
-        let days = |days: u64| Millis::seconds(days.saturating_mul(86_400));
-        let defaults = Limits::default();
-        Limits {
-            lost_after: parse_lost_after(self.values.get(LOST_AFTER).map(|value| &value.json)),
-            retention: number(RETENTION_DAYS).map_or(defaults.retention, days),
-            retained_runs: number(RETENTION_RUNS).unwrap_or(defaults.retained_runs),
-            ..limits.clone()
-        }
+        let lost_after = parse_lost_after(self.values.get(LOST_AFTER).map(|value| &value.json));
+        Limits { lost_after, ..limits.clone() }.with_retention(number(RETENTION_DAYS), number(RETENTION_RUNS))
     }
 
     /// Returns the bounds of the election timeout. A minimum above the maximum raises the maximum.

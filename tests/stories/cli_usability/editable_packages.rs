@@ -93,8 +93,8 @@ fn trials_and_steps_are_reused_only_while_the_packages_are_unchanged() -> Result
     ];
     for (number, (change, reason)) in changes.into_iter().enumerate() {
         let lines = format!(
-            "({change}; tidegate sweep -n s{number} --minimize loss -- proj '{{1,2}}' models/model w
-             tidegate submit ../steps.yml -n p{number} --wait) >&2; tidegate run explain p{number}-fit"
+            "({change}; tidegate sweep --reuse -n s{number} --minimize loss -- proj '{{1,2}}' models/model w
+             tidegate submit ../steps.yml --reuse -n p{number} --wait) >&2; tidegate run explain p{number}-fit"
         );
         assert_contains(&run_active(&cluster, &lines)?, &[reason]);
         let trial = run_stdout(&cluster, &format!("tidegate run explain s{number}-1"))?;

@@ -249,7 +249,7 @@ impl Story {
     fn train_in_sweep(&mut self, name: String, command: &str) -> Result<String> {
         for sweep in [format!("original-{name}"), name.clone()] {
             self.execute(&format!(
-                "tidegate sweep -n {sweep} --minimize loss --trials 1 --sampling grid --retries 1 -- {command} '{{1,2}}'"
+                "tidegate sweep --reuse -n {sweep} --minimize loss --trials 1 --sampling grid --retries 1 -- {command} '{{1,2}}'"
             ))?;
         }
         ensure!(self.report.contains("1 reused"), "{}", self.report);

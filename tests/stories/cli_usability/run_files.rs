@@ -126,7 +126,7 @@ echo $1 > $TIDEGATE_CHECKPOINT_DIR/shard-$NODE_RANK; touch attempt-$TIDEGATE_ATT
 [ $NODE_RANK = 1 ] || { tidegate metric loss=$1; test $TIDEGATE_ATTEMPT = 2; }
 END
         for name in first second; do
-          tidegate sweep -n $name --minimize loss --pool two --nodes 2 --retries 1 --trials 1 --sampling grid -- sh train.sh '{7,8}' >&2
+          tidegate sweep --reuse -n $name --minimize loss --pool two --nodes 2 --retries 1 --trials 1 --sampling grid -- sh train.sh '{7,8}' >&2
         done
         tidegate run delete first >&2; tidegate download second --out ../best >&2
         cd ../best; ls -d attempt-* checkpoint/* | xargs"#;

@@ -172,7 +172,7 @@ END
         tidegate continue alone --stream -- cat model.pt
         tidegate submit --stream --include run:alone -- cat model.pt
         for name in first reused; do
-          tidegate submit steps.yml -n $name --wait >&2; tidegate logs $name-test
+          tidegate submit steps.yml --reuse -n $name --wait >&2; tidegate logs $name-test
           tidegate download $name-fit --out ../$name >&2; cat ../$name/outputs/model.pt
         done"#;
     assert_eq!(run_stdout(&cluster, lines)?, "other\n".repeat(3) + &"weights\n9\nweights\n".repeat(2));

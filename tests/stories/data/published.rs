@@ -74,7 +74,7 @@ jobs:
     cluster.home().write("p.yml", pipeline)?;
     run_stdout(&cluster, "submit p.yml --dry-run")?;
     for (run, value) in [("p", "1"), ("q", "2"), ("r", "1")] {
-        run_stdout(&cluster, &format!("submit p.yml --name {run} --env A={value} --wait"))?;
+        run_stdout(&cluster, &format!("submit p.yml --name {run} --env A={value} --reuse --wait"))?;
         assert_eq!(run_stdout(&cluster, &format!("run logs {run}-b"))?, format!("{value}\n"));
     }
     assert!(cluster.run("r")?.to_string().contains("all steps were reused"));

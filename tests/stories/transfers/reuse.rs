@@ -16,7 +16,8 @@ fn run_stdout(lab: &DataLab, line: &str) -> Result<String> {
 /// Runs a job to its end, and returns what `run explain` says, on one line.
 fn complete(lab: &DataLab, name: &str, job: &Value) -> Result<String> {
     let file = lab.home.write("job.yml", job.to_string())?;
-    run_stdout(lab, &format!("submit {} --name {name} --wait", file.display()))?;
+    let reuse = if job["settings"]["force_rerun"] == true { "" } else { " --reuse" };
+    run_stdout(lab, &format!("submit {} --name {name} --wait{reuse}", file.display()))?;
     Ok(run_stdout(lab, &format!("run explain {name}"))?.split_whitespace().collect::<Vec<_>>().join(" "))
 }
 

@@ -80,6 +80,7 @@ fn early_stopped_trials_stay_stopped_in_a_retry_and_in_a_wider_sweep() -> Result
     }
 
     job["search_space"]["x"]["values"] = json!([0, 1, 4, 9]);
+    job["is_deterministic"] = true.into();
     submit(&cluster, "wide", &job)?;
     assert_eq!(
         column(&wait_for_sweep(&cluster, "wide", "Completed")?, "reused_from"),
@@ -198,7 +199,7 @@ fn a_later_step_gets_the_best_trials_output_and_adding_trials_repeats_none() -> 
     let best = &wait_for_sweep(&cluster, "p-tune", "Completed")?["best"];
     assert_eq!(run_stdout(&cluster, "run logs p-show")?, format!("best\n{}\n", best["values"]["x"]));
     assert_result_contains(&cluster, "p", "registered as model m:1")?;
-    run_stdout(&cluster, &format!("submit {file} --name q --wait --set inputs.trials=13"))?;
+    run_stdout(&cluster, &format!("submit {file} --name q --wait --reuse --set inputs.trials=13"))?;
     let counts = &wait_for_sweep(&cluster, "q-tune", "Completed")?["counts"];
     assert_eq!([&counts["completed"], &counts["reused"]], [13, 10]);
     Ok(())

@@ -74,7 +74,9 @@ fn a_dry_run_predicts_the_times_price_and_reuse_of_steps() -> Result<()> {
     };
     let file = |last: &str| {
         let jobs = json!({"a": timed("printf 'one\\ntw' && printf o", &[], 1), "b": timed("true", &[], 3), "c": timed(last, &["a"], 1)});
-        cluster.job(&json!({"type": "pipeline", "jobs": jobs}).to_string())
+        cluster.job(
+            &json!({"type": "pipeline", "jobs": jobs, "settings": {"is_deterministic": true}}).to_string(),
+        )
     };
     let failing = file("echo three && false")?;
     let preview = cluster.json(["submit", &failing, "--dry-run"])?;

@@ -74,11 +74,14 @@ pub(crate) struct RetentionPeriods {
 
 fn describe_retention(RetentionPeriods { runs, outputs }: RetentionPeriods) -> String {
     let days = |span: Millis| count(usize::try_from(span.0 / 86_400_000).unwrap_or(usize::MAX), "day");
-    let runs = days(runs);
-    let kept = match outputs {
-        None => format!("ended runs with their logs and outputs for {runs}"),
-        Some(outputs) => {
-            format!("ended runs with their logs for {runs}, and their outputs for {}", days(outputs))
+    let kept = match (runs, outputs) {
+        (Millis::NEVER, None) => {
+            return "runs that left a file or a metric, until you delete them".to_owned();
+        }
+        (Millis::NEVER, Some(outputs)) => format!("the outputs of ended runs for {}", days(outputs)),
+        (_, None) => format!("ended runs with their logs and outputs for {}", days(runs)),
+        (_, Some(outputs)) => {
+            format!("ended runs with their logs for {}, and their outputs for {}", days(runs), days(outputs))
         }
     };
     format!("{kept}; use `tidegate run keep NAME` to keep one longer")

@@ -57,7 +57,7 @@ async fn announce(
     if saves_context {
         other_servers::register(&context);
     }
-    let look = |core: &Core| (core.limits().retention, core.state().is_standby());
+    let look = |core: &Core| (core.limits().max_age(), core.state().is_standby());
     let (retention, is_standby) = controller.read(look).await.map_err(anyhow::Error::from)?;
     announce::announce_up(
         format,

@@ -69,4 +69,8 @@ pub struct ConfigPut {
     pub key: String,
     /// The new value; `null` restores the default.
     pub value: Value,
+    /// Confirms a retention that deletes ended runs or their outputs at once. Without it, such a change is refused with
+    /// the code `would-delete`, and a description of what it would delete.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub confirm: bool,
 }

@@ -23,6 +23,7 @@ mod labels;
 mod late_report;
 mod project;
 mod query;
+mod results;
 mod rows;
 mod run_list;
 mod scans;

@@ -2,11 +2,13 @@
 //! the values from this controller's own file.
 
 mod keys;
+mod lowered_retention;
 mod startup_file;
 mod view;
 
 pub use keys::InvalidConfig;
 pub(crate) use keys::{ACKNOWLEDGED_LOSSES, BACKUP_SCHEDULE, BACKUP_STATUS};
+pub use lowered_retention::describe_deletion;
 pub use startup_file::OwnFile;
 pub(crate) use startup_file::adopt;
 pub use view::config_view;
@@ -115,7 +117,8 @@ impl ClusterSettings {
     /// themselves.
     pub fn outputs_retention(&self) -> Option<Millis> {
         let days = self.values.get(keys::OUTPUTS_DAYS)?.as_u64()?;
-        (days < self.number(RETENTION_DAYS)).then(|| Millis::seconds(days.saturating_mul(86_400)))
+        let is_shorter = self.value(RETENTION_DAYS).as_u64().is_none_or(|runs| days < runs);
+        is_shorter.then(|| Millis::seconds(days.saturating_mul(86_400)))
     }
 
     /// Returns how long entries of the audit log are kept, or `None` if they are kept for ever.

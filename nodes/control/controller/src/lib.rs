@@ -61,7 +61,7 @@ pub use blobs::output_checks::OutputCheck;
 pub use blobs::upload_receipts::Uploader;
 pub use clock::wall;
 pub use config::{CloudConfig, ControllerConfig, NodeSetup, SetUpNode};
-pub use configuration::{ClusterSettings, InvalidConfig, OwnFile, config_view};
+pub use configuration::{ClusterSettings, InvalidConfig, OwnFile, config_view, describe_deletion};
 pub use controller::{Controller, IncompleteHistory, InviteError, typical_boot_time};
 pub use core_handle::Stopping;
 pub use damage::ContentReaders;

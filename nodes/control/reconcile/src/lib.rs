@@ -22,6 +22,7 @@ pub mod homes;
 mod indexing;
 mod notifications;
 mod resumptions;
+pub mod retention;
 pub mod rights;
 pub mod runs;
 pub mod sampler;

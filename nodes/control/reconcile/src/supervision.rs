@@ -9,8 +9,8 @@ mod tests;
 use crate::certificates::{self, CertificateRenewal};
 use crate::services::Services;
 use crate::{
-    access_log, backups, bookings, homes, indexing, notifications, resumptions, sampler, schedules, serving,
-    sign_ins, storage, trees,
+    access_log, backups, bookings, homes, indexing, notifications, resumptions, retention, sampler,
+    schedules, serving, sign_ins, storage, trees,
 };
 use actix::Addr;
 use actor::ReconcilerActor;
@@ -37,7 +37,7 @@ type LoopBody = for<'a> fn(&'a Services, &'a LoopMonitor) -> LocalBoxFuture<'a, 
 /// The function that starts a loop of another crate.
 pub type OtherLoop = Box<dyn Fn() -> LocalBoxFuture<'static, ()>>;
 
-const ON_THE_LEADER: [(&str, LoopBody); 12] = [
+const ON_THE_LEADER: [(&str, LoopBody); 13] = [
     ("pipelines", |app, monitor| Box::pin(trees::lead(app, monitor))),
     ("output-checks", |app, monitor| Box::pin(trees::publishable::lead(app, monitor))),
     ("publishing", |app, monitor| Box::pin(trees::publish_outputs::lead(app, monitor))),
@@ -47,6 +47,7 @@ const ON_THE_LEADER: [(&str, LoopBody); 12] = [
     ("notifications", |app, monitor| Box::pin(notifications::lead(app, monitor))),
     ("reminders", |app, monitor| Box::pin(notifications::watch::lead(app, monitor))),
     ("storage", |app, monitor| Box::pin(storage::lead(app, monitor))),
+    ("retention", |app, monitor| Box::pin(retention::lead(app, monitor))),
     ("homes", |app, monitor| Box::pin(homes::lead(app, monitor))),
     ("backups", |app, monitor| Box::pin(backups::lead(app, monitor))),
     ("deployments", |app, monitor| Box::pin(serving::lead::lead(app, monitor))),

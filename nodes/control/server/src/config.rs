@@ -101,12 +101,14 @@ pub struct ExtraSize {
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 #[serde(deny_unknown_fields, default)]
 pub struct RetentionSettings {
-    /// The number of days for which ended runs are kept. Default: 30.
+    /// The number of days after which ended runs are deleted, with their results. If it is not set, only runs that left
+    /// no file or metric are deleted, after 30 days. Default: no limit.
     pub days: Option<u64>,
     /// The number of days for which the outputs of ended runs are kept, at most `days`. Records and logs remain.
     /// Default: as `days`.
     pub outputs_days: Option<u64>,
-    /// The maximum number of ended runs to keep. Default: 1000000.
+    /// The maximum number of ended runs to keep. If it is not set, only runs that left no file or metric are deleted,
+    /// once 1000000 have ended after them. Default: no limit.
     pub runs: Option<u64>,
     /// The number of days for which audit log entries are kept; 0 keeps them for ever. Default: 0.
     pub audit_days: Option<u64>,
@@ -189,9 +191,8 @@ pub struct WorkerSettings {
 impl RetentionSettings {
     /// Returns an error if outputs would outlive their run, by whose name they are found.
     fn check(&self) -> Result<(), InvalidSetting> {
-        let run = self.days.unwrap_or(Limits::default().retention.0 / 86_400_000);
-        match self.outputs_days {
-            Some(outputs) if outputs > run => Err(InvalidSetting::OutputsOutliveRun { outputs, run }),
+        match self.outputs_days.zip(self.days) {
+            Some((outputs, run)) if outputs > run => Err(InvalidSetting::OutputsOutliveRun { outputs, run }),
             _ => Ok(()),
         }
     }
@@ -266,14 +267,12 @@ impl ServerConfig {
 
     /// Returns how long the outputs of ended runs are stored, or `None` unless that is shorter than the runs are kept.
     pub fn outputs_retention(&self) -> Option<Millis> {
-        self.retention.outputs_days.map(days).filter(|outputs| *outputs < self.limits().retention)
+        self.retention.outputs_days.map(days).filter(|outputs| *outputs < self.limits().max_age())
     }
 
     pub fn limits(&self) -> Limits {
-        let defaults = Limits::default();
+        let defaults = Limits::default().with_retention(self.retention.days, self.retention.runs);
         Limits {
-            retention: self.retention.days.map_or(defaults.retention, days),
-            retained_runs: self.retention.runs.unwrap_or(defaults.retained_runs),
             // A node cannot count as lost before its lease has expired.
             lost_after: self
                 .workers
@@ -413,7 +412,7 @@ mod tests {
             ("[[sizes]]\nname = \"x\"\n", "family"),
             ("x = ", "line 1"),
             ("http.certificate = \"web.pem\"", "no key"),
-            ("retention.outputs_days = 31", "retention.days = 31"),
+            ("retention.days = 30\nretention.outputs_days = 31", "retention.days = 31"),
             ("preparation.limit_mib = 0", "no space"),
             ("mirrors.\"\" = \"/srv\"", "empty side"),
         ] {

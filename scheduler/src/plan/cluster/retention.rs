@@ -15,15 +15,9 @@ const PAUSE: Millis = Millis(500);
 
 pub(crate) fn retain(input: &PlanInput<'_>, plan: &mut Plan) {
     let limits = input.limits;
-    let runs = input.state.runs();
-    let surplus = (runs.count_ended() as u64).saturating_sub(limits.retained_runs);
-    let ended = (0..).zip(runs.ended());
-    let forgotten =
-        ended.take_while(|(at, (ended, _))| *at < surplus || ended.after(limits.retention) <= input.now);
-    let is_kept = |run: &RunId| input.state.is_kept(*run, input.wall);
-    // Select only root runs, because children are forgotten together with their tree.
-    let roots = forgotten.map(|(_, (_, run))| run).filter(|run| input.state.trees().parent(*run).is_none());
-    let due = roots.take(RUNS_PER_PASS).filter(|run| !is_kept(run));
+    let ended = input.state.list_due_runs(limits.max_age(), limits.retained_runs, input.now);
+    let due =
+        ended.take(RUNS_PER_PASS).map(|(_, run)| run).filter(|run| !input.state.is_kept(*run, input.wall));
     let forget: Vec<RunId> = due.take(DROPPED_PER_PASS).collect();
     if forget.len() == DROPPED_PER_PASS {
         plan.look_again_at(input.now.after(PAUSE));

@@ -36,4 +36,4 @@ tidegate run download in-place --workdir --path workdir >&2; cat $(find workdir 
 id=$(cat ../batch.id); tidegate run release $id >&2; tidegate run wait $id >&2; echo completed
 
 # A step that the release has completed is reused.
-tidegate submit --like steps --name again --wait 2>&1 | grep -o 'reused from run steps-.*'
+tidegate submit --like steps --name again --reuse --wait 2>&1 | grep -o 'reused from run steps-.*'

@@ -2,12 +2,13 @@
 
 use crate::error::CliError;
 use crate::output::{OutputFormat, note};
+use crate::prompt::confirm;
 use crate::table::table;
 use clap::Subcommand;
 use serde::Deserialize;
 use serde_json::Value;
 use tidegate_api::{ConfigItem, ConfigPut, ConfigSource, ConfigView};
-use tidegate_client::Client;
+use tidegate_client::{Client, ClientError};
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum ConfigSubcommand {
@@ -23,6 +24,9 @@ pub(crate) enum ConfigSubcommand {
         /// Value in TOML or JSON syntax
         #[arg(allow_negative_numbers = true)]
         value: String,
+        /// Do not ask before a lower retention deletes runs
+        #[arg(short, long)]
+        yes: bool,
     },
     /// Restore the default of a key, or remove an environment or a VM size
     Unset {
@@ -33,16 +37,17 @@ pub(crate) enum ConfigSubcommand {
 
 impl ConfigSubcommand {
     pub(crate) fn run(self, format: OutputFormat, client: &Client) -> Result<(), CliError> {
-        let change = |key: String, value| {
+        let change = |key: String, value, confirm| {
             // Strip the quotes that a configuration file puts around a name with dots.
             let key = key.replace('"', "");
-            client.set_config(&ConfigPut { key: key.clone(), value }).map(|view| (view, Some(key)))
+            set_after_asking(client, ConfigPut { key: key.clone(), value, confirm })
+                .map(|view| (view, Some(key)))
         };
         let is_show = matches!(self, ConfigSubcommand::Show { .. });
         let (mut view, only) = match self {
             ConfigSubcommand::Show { key } => (client.config()?, key),
-            ConfigSubcommand::Set { key, value } => change(key, read_value(&value)?)?,
-            ConfigSubcommand::Unset { key } => change(key, Value::Null)?,
+            ConfigSubcommand::Set { key, value, yes } => change(key, read_value(&value)?, yes)?,
+            ConfigSubcommand::Unset { key } => change(key, Value::Null, false)?,
         };
         if let Some(only) = only {
             let is_wanted = |key: &str| {
@@ -60,6 +65,20 @@ impl ConfigSubcommand {
         }
         format.print(&view, text)
     }
+}
+
+/// Makes the `change`. If it would delete runs, says which and asks first.
+fn set_after_asking(client: &Client, change: ConfigPut) -> Result<ConfigView, CliError> {
+    let deletion = match client.set_config(&change) {
+        Err(ClientError::Refused(problem)) if problem.word() == "would-delete" => problem.detail.clone(),
+        result => return Ok(result?),
+    };
+    if confirm(&format!("{deletion}. Go on?"))? != Some(true) {
+        return Err(CliError::Usage(format!(
+            "{deletion}. Nothing was changed; add --yes to delete them, after `tidegate run keep NAME` for those that you need"
+        )));
+    }
+    Ok(client.set_config(&ConfigPut { confirm: true, ..change })?)
 }
 
 /// Parses a setting's value as TOML or JSON, and rejects `null`. Any other text is sent to the server as a string, so

@@ -285,8 +285,7 @@ impl Examination<'_> {
             self.check_certificates(vitals, &name);
             self.findings.extend(super::damage::findings(vitals));
             if let Some(free) = shortage(vitals.disk) {
-                let remedy =
-                    "free space there, or shorten `[retention]`; `tidegate run delete` removes ended runs";
+                let remedy = "free space there, or set a shorter `[retention]`; `tidegate run delete` removes ended runs";
                 self.add(
                     "disks.low",
                     &name,

@@ -152,7 +152,7 @@ job_keys! {
         pub preemptible: Option<bool>,
 
         /// Keeps the run, its logs and its outputs until this date, or until a time such as `2099-12-31T18:00:00Z`.
-        #[key(text(|field| field.moment()), changes = Run, of_parent, default = "30 days after the run ends")]
+        #[key(text(|field| field.moment()), changes = Run, of_parent, default = "the cluster's [retention](../operate/server.md#retention)")]
         pub keep_until: Option<String>,
 
         /// Labels that the machine must have, such as `{gpu: A100}`. Only [machines in static pools](machines.md) have

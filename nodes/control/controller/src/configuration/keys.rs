@@ -85,8 +85,6 @@ fn invalid(key: &str, why: impl ToString) -> InvalidConfig {
 pub(super) fn default(key: &str) -> Value {
     let limits = Limits::default();
     match key {
-        RETENTION_DAYS => json!(limits.retention.0 / 86_400_000),
-        RETENTION_RUNS => json!(limits.retained_runs),
         LOST_AFTER => json!(limits.lost_after.0 / 1000),
         MIN_ELECTION_TIMEOUT => json!(ElectionBounds::default().min.0),
         MAX_ELECTION_TIMEOUT => json!(ElectionBounds::default().max.0),

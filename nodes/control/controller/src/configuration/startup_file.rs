@@ -1,12 +1,13 @@
 //! Reports this controller's configuration file to the cluster at startup, and logs the effect on the shared keys.
 
-use super::{keys, view};
+use super::{describe_deletion, keys, view};
 use crate::controller::Controller;
 use serde_json::Value;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 use tidegate_scheduler::command::{ClientCommand, ConfigCommand, ConfigFile};
 use tidegate_scheduler::ids::ControllerId;
+use tidegate_scheduler::time::Millis;
 use tidegate_scheduler::{Core, Refusal, State};
 use tidegate_store::Digest;
 use tidegate_transport::host_list::HostList;
@@ -42,11 +43,12 @@ impl OwnFile {
 /// stops first.
 pub(crate) async fn adopt(controller: &Controller) -> Option<()> {
     let own = ControllerId(controller.membership().id);
-    let file = controller.0.handles.settings.file.to_report();
-    let state = |core: &Core| (core.state().fork(), core.is_leading());
+    let mut file = controller.0.handles.settings.file.to_report();
+    let state = |core: &Core| (core.state().fork(), core.is_leading(), core.cluster_now());
     let before = loop {
         controller.readable().await.ok()?;
-        let (before, is_leading) = controller.read(state).await.ok()?;
+        let (before, is_leading, now) = controller.read(state).await.ok()?;
+        hold_back_deletions(&mut file, own, &before, now);
         let shared = before.configuration();
         if shared.file(own) == Some(&file) {
             break before;
@@ -68,6 +70,26 @@ pub(crate) async fn adopt(controller: &Controller) -> Option<()> {
     };
     log(own, &before, &controller.read(state).await.ok()?.0);
     Some(())
+}
+
+/// Undoes each edit of `file` that would delete runs at once, because nobody is there to confirm it.
+fn hold_back_deletions(file: &mut ConfigFile, own: ControllerId, state: &State, now: Millis) {
+    // The first file of a controller has the retention that it has followed so far, or none that the cluster takes.
+    let Some(earlier) = state.configuration().file(own) else { return };
+    for (key, json) in file.shared.clone() {
+        let before = earlier.shared.get(&key);
+        if before == Some(&json) {
+            continue;
+        }
+        let Some(deletion) = describe_deletion(state, now, &key, &json) else { continue };
+        tracing::error!(
+            "in this controller's file, {deletion}, so it is not in force; confirm it with `tidegate config set {key} {json}`"
+        );
+        match before {
+            Some(before) => file.shared.insert(key, before.clone()),
+            None => file.shared.remove(&key),
+        };
+    }
 }
 
 fn log(own: ControllerId, before: &State, after: &State) {

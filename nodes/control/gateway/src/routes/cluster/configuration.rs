@@ -1,13 +1,13 @@
 //! Shows and changes the configuration that all controllers share.
 
-use crate::app::App;
+use crate::app::{App, run_blocking};
 use crate::caller::Caller;
 use crate::idempotency_key::IdempotencyKey;
 use crate::named_fields::JsonBody;
-use crate::problem::{ApiResult, bad_request, not_found};
+use crate::problem::{ApiError, ApiResult, bad_request, not_found};
 use actix_web::{HttpResponse, get, put, web};
 use tidegate_api::{ConfigPut, ConfigView};
-use tidegate_controller::{InvalidConfig, config_view};
+use tidegate_controller::{InvalidConfig, config_view, describe_deletion};
 use tidegate_scheduler::command::{ClientCommand, ConfigCommand};
 
 /// Shows the cluster's configuration, where each value comes from, and the files of controllers that disagree.
@@ -39,9 +39,23 @@ pub(crate) async fn put(
                 bad_request(error.to_string()).at("value")
             }
         })?;
+    if let Some(json) = value.clone().filter(|_| !wanted.confirm) {
+        refuse_deletion(&app, wanted.key.clone(), json).await?;
+    }
     let command = ConfigCommand::Set { key: wanted.key.clone(), value };
     app.execute(&caller, key, ClientCommand::Configure(Box::new(command))).await?;
     Ok(HttpResponse::Ok().json(load_view(&app).await?))
+}
+
+async fn refuse_deletion(app: &App, key: String, json: String) -> ApiResult<()> {
+    let (state, now) = app.read(|core| (core.state().fork(), core.cluster_now())).await?;
+    let deletion = run_blocking(move || ApiResult::Ok(describe_deletion(&state, now, &key, &json))).await?;
+    match deletion {
+        Some(deletion) => {
+            Err(ApiError::new(409, "would-delete", "The change would delete results", deletion))
+        }
+        None => Ok(()),
+    }
 }
 
 pub(super) async fn load_view(app: &App) -> ApiResult<ConfigView> {

@@ -14,8 +14,8 @@ use tidegate_scheduler::time::WallMicros;
 
 /// Sets how long a run, its logs and its outputs are kept.
 ///
-/// By default a run is removed some time after its end, as `removed_after` shows. With the body `{}` it is
-/// kept for ever.
+/// A run is removed at `removed_after` if it left no file or metric, or if the cluster has a retention. With the
+/// body `{}` it is kept for ever.
 #[utoipa::path(tag = "runs", params(("name" = String, Path, description = "The name of the run."), WorkspaceQuery),
     request_body = KeepRequest, responses(
     (status = 200, description = "The time until which the run is kept.", body = KeepAnswer),

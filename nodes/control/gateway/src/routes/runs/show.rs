@@ -16,6 +16,7 @@ use serde_json::{Value, json};
 use std::collections::{BTreeMap, BTreeSet};
 use tidegate_admission::parse_session;
 use tidegate_api::{AttemptView, ProgressView, RunDetails, RunSettings, RunSummary, Timestamp};
+use tidegate_reconcile::retention;
 use tidegate_reconcile::runs::checkpoints::{count_saves, find_awaited_file};
 use tidegate_reconcile::runs::outputs::{DEFAULT_OUTPUT, OutputScope, RunOutputs, clash_notes};
 use tidegate_reconcile::runs::{costs, divergence, sessions};
@@ -118,6 +119,12 @@ pub(super) async fn load_details(app: &App, run: LiveRun, element: Option<u32>) 
     details.notes.extend(clash_notes(app, &run).await?);
     details.notes.extend(divergence::build_notes(app, &run).await?);
     details.after = live_view::load_dependencies(app, run.id).await?;
+    if run.state.is_over()
+        && app.read(|core| core.limits().keeps_results).await?
+        && retention::has_results(app, run.id).await?
+    {
+        details.settings.removed_after = Timestamp::of(FOR_EVER);
+    }
     let expire = app.controller.outputs_retention().and_then(|span| removal_time(&run, &row, span));
     details.settings.outputs_removed_after =
         expire.filter(|time| Some(time) != details.settings.removed_after.as_ref());
