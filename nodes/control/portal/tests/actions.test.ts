@@ -67,7 +67,7 @@ for (const run of ["single", "array", "gang", "pipeline", "pipeline-fit", "sweep
 
     await page.getByRole("link", { name: "Run again" }).click();
     await page.getByLabel("Name", { exact: true }).fill(`${run}-copy`);
-    if (run === "pipeline" || run === "sweep") await page.getByLabel("Do not reuse").check();
+    if (run === "pipeline" || run === "sweep") assert.ok(!(await page.getByLabel("Reuse earlier").isChecked()));
     await page.getByRole("button", { name: /^Submit/ }).click();
     await page.locator(".page-head").getByText("Completed").waitFor();
     assert.equal((await request(`/api/v1/runs/${run}-copy`)).count, (await request(`/api/v1/runs/${run}`)).count);
@@ -220,15 +220,8 @@ test("a model is served by a script of its run's code, or by a command", async (
 test("each kind of run is released, held, canceled and retried", async () => {
   await sh("tidegate pool drain cpu");
   const page = await openSignedIn(cluster);
-  const kinds = {
-    single: "",
-    array: "",
-    gang: "",
-    pipeline: "--set settings.force_rerun=true",
-    sweep: "--set is_deterministic=false",
-  };
-  for (const [run, options] of Object.entries(kinds)) {
-    await sh(`tidegate submit --like ${run} --name ${run}-held --hold ${options}`);
+  for (const run of ["single", "array", "gang", "pipeline", "sweep"]) {
+    await sh(`tidegate submit --like ${run} --name ${run}-held --hold`);
     await visit(page, `/runs/${run}-held?tab=settings`);
     for (const button of ["Release", "Hold", "Cancel", "Retry in place"]) await act(page, button);
     assert.notEqual((await request(`/api/v1/runs/${run}-held`)).state, "Canceled");

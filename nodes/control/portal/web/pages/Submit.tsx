@@ -82,13 +82,13 @@ export function Submit() {
   );
 }
 
-/** The fields that a kind of job always shows, and the change that keeps it from reusing earlier results. */
-function chooseLayout(job: Schema<"JobCopy">["job"]): { titles: Record<string, string>; rerun?: string } {
+/** The fields that a kind of job always shows, and the key by which it asks for the reuse of earlier results. */
+function chooseLayout(job: Schema<"JobCopy">["job"]): { titles: Record<string, string>; reuseKey?: string } {
   if (job.command) return { titles: COMMAND_FIELDS };
-  if (job.trial) return { titles: SWEEP_FIELDS, rerun: "is_deterministic=false" };
+  if (job.trial) return { titles: SWEEP_FIELDS, reuseKey: "is_deterministic" };
   // Only AutoML and parallel jobs have a `task` key.
-  if (job.task) return { titles: { compute: "Pool", experiment_name: "Experiment" }, rerun: "is_deterministic=false" };
-  return { titles: PIPELINE_FIELDS, rerun: "settings.force_rerun=true" };
+  const titles = job.task ? { compute: "Pool", experiment_name: "Experiment" } : PIPELINE_FIELDS;
+  return { titles, reuseKey: job.type === "automl" ? "is_deterministic" : "settings.is_deterministic" };
 }
 
 /** `complete` returns what is submitted in place of `request`, if some of it can only be known then. */
@@ -124,13 +124,14 @@ export function useSubmission(
 
 function Form({ original, copy }: { original: string; copy: Schema<"JobCopy"> }) {
   const settings = useMemo(() => new Map(flattenSettings(copy.job)), [copy]);
-  const { titles, rerun } = chooseLayout(copy.job);
+  const { titles, reuseKey } = chooseLayout(copy.job);
   const [name, setName] = useState("");
   const [typed, setTyped] = useState<Record<string, string>>({});
   const [more, setMore] = useState("");
   const [packages, setPackages] = useState("");
   const [showsVariables, setShowsVariables] = useState(false);
-  const [forcesRerun, setForcesRerun] = useState(false);
+  const hasReused = !!reuseKey && toText(settings.get(reuseKey) ?? "") === "true";
+  const [reuses, setReuses] = useState(hasReused);
   const run = useGet<Schema<"RunDetails">>(route`/runs/${original}`, { workspace: workspace.value }, { live: false }).data;
   const before = (key: string) => {
     const text = toText(settings.get(key) ?? "");
@@ -148,7 +149,7 @@ function Form({ original, copy }: { original: string; copy: Schema<"JobCopy"> })
     ...(files.data?.own ? [`tidegate.checkpoints=["${files.data.own.address}"]`] : []),
     ...Object.entries(typed).flatMap(([key, text]) => (text === before(key) ? [] : formatChanges(key, settings.get(key), text))),
     ...(packages.trim() ? [`environment=${JSON.stringify(buildPackageEnvironment(packages))}`] : []),
-    ...(rerun && forcesRerun ? [rerun] : []),
+    ...(reuses === hasReused ? [] : [`${reuseKey}=${reuses || null}`]),
     ...more.split("\n").filter((line) => line.trim()),
   ];
   const path = route`/runs/${original}/resubmit`;
@@ -191,7 +192,7 @@ function Form({ original, copy }: { original: string; copy: Schema<"JobCopy"> })
           />
           {Object.entries(titles).map(([key, title]) => field(key, title))}
           {[...settings.keys()].filter(isInput).map((key) => field(key, `Input ${key.split(".")[1]}`))}
-          {!rerun && (
+          {!reuseKey && (
             <Field
               label="Python packages"
               wide
@@ -201,10 +202,9 @@ function Form({ original, copy }: { original: string; copy: Schema<"JobCopy"> })
             />
           )}
         </div>
-        {rerun && (
+        {reuseKey && (
           <label>
-            <input type="checkbox" checked={forcesRerun} onChange={() => setForcesRerun(!forcesRerun)} /> Do not reuse earlier
-            results
+            <input type="checkbox" checked={reuses} onChange={() => setReuses(!reuses)} /> Reuse earlier results
           </label>
         )}
         <details>

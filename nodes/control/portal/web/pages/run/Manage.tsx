@@ -63,7 +63,7 @@ function KeepDialog({ run, onClose }: { run: Schema<"RunDetails">; onClose: () =
         options={[
           ["forever", "Forever"],
           ["until", "Until a date"],
-          ["default", "For the default retention period"],
+          ["default", "As long as other runs"],
         ]}
       />
       {span === "until" && <Field label="Date" type="date" required value={date} onChange={setDate} />}
