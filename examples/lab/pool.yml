@@ -5,7 +5,6 @@ name: lab
 tidegate:
   provider: static
   order: people
-  guarantees: devices
   defaults: {time: 4h, cpus_per_gpu: 6, memory_per_gpu: 6Gi}
   limits: {time: 3d, priority: medium, cpus_per_gpu: 6, memory_per_gpu: 6Gi, on_idle_gpus: {after: 2h}}
   classes:

@@ -5,7 +5,6 @@ name: servers
 tidegate:
   provider: static
   preemption: bands
-  guarantees: devices
   limits: {priority: medium}
   classes:
     student: {limits: {time: 2h}}

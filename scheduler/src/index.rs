@@ -16,6 +16,7 @@ pub(crate) use needs::NeedCounts;
 pub use nodes::PoolNodes;
 pub(crate) use nodes::{Nodes, TakenCapacity};
 pub use queue::Queue;
+pub(crate) use shapes::Standing;
 pub use shapes::{Rank, Ranked, ShapeQueue};
 
 use crate::ids::{FNV_OFFSET, NodeId, PoolId, RunId, fnv1a};
@@ -161,12 +162,12 @@ impl Index {
         let Some(run) = run else { return };
         self.dirty.insert(run.pool);
         // The pool was deleted, so drop its whole queue.
-        let Some(order) = state.pool(run.pool).map(|pool| pool.settings.order) else {
+        let Some(pool) = state.pool(run.pool) else {
             self.queues.remove(&run.pool);
             return;
         };
         let queue = self.queues.entry(run.pool).or_default();
-        queue.set(LaneKey::of(state, id, run), id, run, order);
+        queue.set(LaneKey::of(state, id, run), id, run, &pool.settings);
         if queue.is_empty() {
             self.queues.remove(&run.pool);
         }
@@ -174,9 +175,10 @@ impl Index {
 
     /// Removes a run from the queue of a pool in which it no longer waits.
     fn remove_from_queue(&mut self, id: RunId, from: PoolId, state: &State) {
-        let order = state.pool(from).map(|pool| pool.settings.order);
-        if let (Some(run), Some(order), Some(queue)) = (state.run(id), order, self.queues.get_mut(&from)) {
-            queue.remove_moved(id, run, order);
+        if let (Some(run), Some(pool), Some(queue)) =
+            (state.run(id), state.pool(from), self.queues.get_mut(&from))
+        {
+            queue.remove_moved(id, run, &pool.settings);
             if queue.is_empty() {
                 self.queues.remove(&from);
             }

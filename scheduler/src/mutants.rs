@@ -345,7 +345,7 @@ declare_mutants! {
     YieldWithoutQuota,
     /// Resources are collected for a run that waits for the end of a deployment.
     ReserveBehindEndless,
-    /// Fractions add up where devices are guaranteed.
+    /// Fractions add up in guarantees and limits.
     AddFractionsUp,
     /// An owner of devices does not reclaim their CPUs and memory.
     LeaveCpusToGuests,

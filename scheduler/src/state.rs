@@ -5,6 +5,7 @@
 pub mod apply;
 pub mod assets;
 pub mod authority;
+mod bands;
 pub mod bookings;
 pub mod check;
 pub mod claims;

@@ -214,7 +214,6 @@ impl ExploredCase {
             defragments: words.take_flag("defragment"),
             short_first: words.take_flag("short-first"),
             fallback_after: words.take_number("fallback-after").unwrap_or(0),
-            guarantees_devices: words.take_flag("devices"),
             is_spot: words.take_flag("spot") && matches!(supply, FixedVms | ScalingVms),
             access: access.unwrap_or_default(),
         });

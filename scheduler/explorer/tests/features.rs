@@ -124,8 +124,7 @@ pub(crate) const FEATURES: [(&str, u64, DraftFeature); 45] = [
             &["milli=600", "milli=500", "milli=300 count=4", "milli=500 cpus=4"],
         )
     }),
-    ("guaranteed devices", 15, |draft| {
-        draft.mark_pool(&["devices"], &[]);
+    ("divided pool", 15, |draft| {
         let lines = draft.pick(
             &["quota guarantee=2\nquota team=b guarantee=2"],
             &["quota guarantee=1\nquota team=b guarantee=1", "quota guarantee=4", "quota team=b guarantee=3"],

@@ -47,10 +47,6 @@ const DAY: Seconds = 24 * HOUR;
 pub(crate) const COOLDOWN: Seconds = 10;
 /// A run whose start is unknown gets a reservation after this wait.
 const RESERVATION_WAIT: Seconds = HOUR;
-/// A reservation that begins within this time is not lost to a change of shares.
-const IMMINENT: Seconds = 60;
-/// A reservation may keep its run first within its band from this long before it begins.
-const PINNING_TIME: Seconds = 900;
 /// A run that has moved to another pool or partition may stay there for this long.
 const SETTLING_TIME: Seconds = 30;
 /// The scheduler expects a new VM after this time, although those of the cases boot at once.

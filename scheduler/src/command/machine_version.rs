@@ -13,6 +13,7 @@ impl ClientCommand {
             Cmd::Requested(request) => request.command.since(),
             Cmd::SetRun { settings, .. } if settings.iter().any(changes_kept_files) => 8,
             Cmd::SetSecret { is_personal: true, .. } | Cmd::DeleteSecret { is_personal: true, .. } => 8,
+            Cmd::SetPoolOptions { options, .. } if options.has_preemption_defaults() => 8,
             Cmd::Rental(command) => command.since(),
             Cmd::Act(_)
             | Cmd::AddController { .. }

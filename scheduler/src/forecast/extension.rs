@@ -58,7 +58,7 @@ impl Fork {
     fn find_delayed_reservation(&self, id: RunId, started: Millis, time: Millis) -> Option<ReservedNodes> {
         let (state, run, input) = (&self.state, self.state.run(id)?, self.plan_input());
         let pool = state.pool(run.pool)?;
-        let (shares, order) = (PoolShares::new(&input, pool), pool.settings.order);
+        let shares = PoolShares::new(&input, pool);
         let mut extended = self.clone();
         // A deadline would refuse the longer expected time, although the run may take that long.
         extended.state.runs.get_mut(id)?.terms.get_or_insert_default().deadline = None;
@@ -71,7 +71,7 @@ impl Fork {
             // does not count, since it may be newer than the start.
             let was_passed = state.run(kept.run).is_some_and(|other| {
                 other.queued <= started
-                    && (Rank::of(kept.run, other, order) < Rank::of(id, run, order)
+                    && (Rank::of(kept.run, other, &pool.settings) < Rank::of(id, run, &pool.settings)
                         || shares.is_ahead_given(kept.run, id, None))
             });
             was_passed

@@ -1,6 +1,6 @@
 //! Finds every reason why a run waits.
 
-mod device_guarantees;
+mod guarantee_rules;
 mod relief;
 mod unavailable_nodes;
 
@@ -144,7 +144,7 @@ fn add_capacity_reasons(
     if would_preempt {
         reasons.extend(find_stop_blockers(present, run, found, pool));
         reasons.extend(super::scattered_runs::find_scattered_runs(state, run, reasons));
-        reasons.extend(device_guarantees::find_basis_rule(present, run, reasons));
+        reasons.extend(guarantee_rules::find_device_rule(present, run, reasons));
     }
 }
 
@@ -531,8 +531,7 @@ fn find_leaving_quota(state: &State, id: PoolId, pool: &Pool) -> impl Iterator<I
 fn find_protected_borrowers(state: &State, now: Now, pool: &Pool) -> Option<Blocker> {
     let nodes = crate::plan::count_protected_borrowers(state, pool, now);
     let rule = format!(
-        "its quota is lent to {} with runs that cannot be preempted: they have `preemptible: false`, or have been \
-         preempted ten times",
+        "its quota is lent to {} with runs that cannot be preempted: they have `preemptible: false`",
         count(nodes, "node")
     );
     (nodes > 0).then_some(Blocker::LimitRule { rule })

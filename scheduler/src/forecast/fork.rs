@@ -128,9 +128,9 @@ impl IndexedFork {
         }
         let run = self.state().run(id);
         let found = run.and_then(|run| {
-            let order = self.state().pool(run.pool)?.settings.order;
+            let pool = self.state().pool(run.pool)?;
             let queue = self.index.queue(run.pool)?;
-            let (ahead, waiting) = queue.position(Rank::of(id, run, order));
+            let (ahead, waiting) = queue.position(Rank::of(id, run, &pool.settings));
             Some(QueuePosition { ahead, waiting, ..QueuePosition::default() })
         });
         found.unwrap_or_default()
@@ -184,7 +184,8 @@ impl IndexedFork {
     /// gang. Returns `None` if there is no such gang.
     pub(super) fn find_blocking_gang(&self, id: RunId, run: &Run) -> Option<(RunId, u32)> {
         let (gang, members) = plan::find_reserved_gang(&self.fork.plan_input(), &self.index, run.workspace)?;
-        (gang != id && self.state().run(gang)?.band >= run.band).then_some((gang, members))
+        (gang != id && self.state().find_queue_band(gang)? >= self.state().find_queue_band(id)?)
+            .then_some((gang, members))
     }
 
     pub(super) fn mark_all(&mut self) {

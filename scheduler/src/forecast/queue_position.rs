@@ -30,12 +30,12 @@ pub(super) fn position(input: &PlanInput<'_>, index: &Index, id: RunId) -> Optio
     let state = input.state;
     let run = state.run(id).filter(|run| run.startable() > 0)?;
     let (pool, queue) = (state.pool(run.pool)?, index.queue(run.pool)?);
-    let run_rank = Rank::of(id, run, pool.settings.order);
+    let run_rank = Rank::of(id, run, &pool.settings);
     let (by_rank, waiting) = queue.position(run_rank);
     let limits = PoolConstraints::find(input, run.pool, &state.copy_quota_for_plan(input.moment()));
     // These constraints are `Some` only during the owners' round, and are charged with the owners' starts.
-    let mut owners =
-        PoolConstraints::find(input, run.pool, state.run_quota()).filter(PoolConstraints::has_owners);
+    let mut owners = PoolConstraints::find(input, run.pool, &state.copy_quota_with_devices())
+        .filter(PoolConstraints::has_owners);
     let has_owners = owners.is_some();
     // Each lane enters the walk with the remaining starts of its next run. Runs in a lower band can be ahead only if
     // the pool has owners.

@@ -13,7 +13,7 @@ use crate::run_quota::{QuotaHolder, QuotaUnit, RunQuotaKey};
 use crate::state::State;
 use crate::state::pools::Pool;
 use crate::state::quota::Now;
-use crate::state::run_quota::{QuotaCause, QuotaObstacle, RunQuotas};
+use crate::state::run_quota::{Holding, QuotaCause, QuotaObstacle, RunQuotas};
 use crate::state::runs::Run;
 use crate::time::Millis;
 use crate::variants::unreachable_variant;
@@ -61,9 +61,22 @@ pub(super) fn find_quota_blockers(present: &IndexedFork, id: RunId) -> QuotaFind
     let describe = |obstacle, nodes| build_blocker(state, &quota, (id, run), obstacle, nodes, now);
     let everywhere = state.list_obstacles_on(&quota, id, &[], now);
     if !everywhere.is_empty() {
-        let blockers = everywhere.into_iter().map(|obstacle| describe(obstacle, None)).collect();
+        let rule = find_rounding_rule(&everywhere, "fractions count as the GPUs that they occupy");
+        let blockers = everywhere.into_iter().map(|obstacle| describe(obstacle, None)).chain(rule).collect();
         return QuotaFindings { blockers, holds_run: true };
     }
+
+    // Quota may leave a fraction only the GPUs that its accounts occupy already.
+    let apart =
+        Holding { needs_empty_devices: true, ..state.find_holding(id, pool, run.need, run.members(), None) };
+    let elsewhere = quota.list_obstacles(&state.find_subject(id, pool), &[apart], now);
+    if !elsewhere.is_empty() {
+        let text = "fractions count as the GPUs that they occupy, so it waits for room on one that is counted already";
+        let rule = find_rounding_rule(&elsewhere, text);
+        let blockers = elsewhere.into_iter().map(|obstacle| describe(obstacle, None)).chain(rule).collect();
+        return QuotaFindings { blockers, holds_run: false };
+    }
+
     // A run is charged the same on all nodes of one size and GPU model, so check only one node of each kind.
     let mut kinds: BTreeMap<_, (NodeId, u64)> = BTreeMap::new();
     for node in list_suitable_nodes(state, id, run, pool) {
@@ -96,11 +109,19 @@ pub(super) fn find_quota_blockers(present: &IndexedFork, id: RunId) -> QuotaFind
     QuotaFindings { blockers: blockers.collect(), holds_run }
 }
 
+/// Returns a blocker with `rule` if the amounts of any of `obstacles` are rounded up to whole GPUs.
+fn find_rounding_rule(obstacles: &[QuotaObstacle], rule: &str) -> Option<Blocker> {
+    obstacles
+        .iter()
+        .any(|obstacle| obstacle.is_rounded_up)
+        .then(|| Blocker::LimitRule { rule: rule.to_owned() })
+}
+
 fn build_blocker(
     state: &State,
     quota: &RunQuotas,
     (id, run): (RunId, &Run),
-    QuotaObstacle { key, cause, used, needed }: QuotaObstacle,
+    QuotaObstacle { key, cause, used, needed, .. }: QuotaObstacle,
     nodes: Option<u64>,
     now: Now,
 ) -> Blocker {

@@ -21,7 +21,7 @@ pub(super) fn find_scattered_runs(state: &State, id: RunId, found: &[Blocker]) -
         return None;
     }
     let run = state.run(id)?;
-    let (pool, ledger, members) = (state.pool(run.pool)?, state.run_quota(), run.members());
+    let (pool, ledger, members) = (state.pool(run.pool)?, state.copy_quota_with_devices(), run.members());
     let subject = state.find_subject(id, pool);
     let (mut total, mut needed, mut places) = (0, u64::MAX, 0);
     let mut guaranteed_use: BTreeMap<&str, u64> = BTreeMap::new();

@@ -151,7 +151,9 @@ pub(super) fn find_stop_blockers(present: &IndexedFork, id: RunId, run: &Run, po
         let (runs, others) = name_runs(&Vec::from_iter(stops.iter().filter(|stop| stop.is_exhausted)));
         if !runs.is_empty() {
             let runs = format_runs(&runs, others);
-            let rule = format!("it cannot preempt {runs}, because no run is preempted more than ten times");
+            let rule = format!(
+                "it cannot preempt {runs}, because a run that was stopped ten times no longer gives way for a fair share"
+            );
             blockers.push(Blocker::LimitRule { rule });
         }
         return blockers;

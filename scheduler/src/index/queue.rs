@@ -5,11 +5,11 @@ use super::demands::Demands;
 use super::lane::{Lane, LaneKey};
 use super::needs::NeedCounts;
 use super::shapes::{QueuedRun, Rank, ShapeQueue};
-use crate::command::QueueOrder;
+use crate::command::{PoolSettings, QueueOrder};
 use crate::demand::Demand;
 use crate::ids::RunId;
 use crate::page_map::PageMap;
-use crate::state::runs::{Band, Run};
+use crate::state::runs::Run;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
@@ -27,15 +27,15 @@ pub struct Queue {
 
 impl Queue {
     /// Inserts or updates `run` with the number of its elements that may start. A run without any is removed.
-    pub(super) fn set(&mut self, key: LaneKey<'_>, id: RunId, run: &Run, order: QueueOrder) {
-        self.put(key, id, run, order, run.startable());
+    pub(super) fn set(&mut self, key: LaneKey<'_>, id: RunId, run: &Run, pool: &PoolSettings) {
+        self.put(key, id, run, pool, run.startable());
     }
 
     /// Removes a run that has moved to another pool. A move can change the run's team and home, so all lanes are
     /// searched.
-    pub(super) fn remove_moved(&mut self, id: RunId, run: &Run, order: QueueOrder) {
+    pub(super) fn remove_moved(&mut self, id: RunId, run: &Run, pool: &PoolSettings) {
         for lane in self.copy_lanes_with(&run.demand()) {
-            self.put(lane.key(), id, run, order, 0);
+            self.put(lane.key(), id, run, pool, 0);
         }
     }
 
@@ -58,21 +58,21 @@ impl Queue {
         self.lanes().filter(|lane| lane.shape(demand).is_some()).map(|lane| Lane::new(lane.key())).collect()
     }
 
-    fn put(&mut self, key: LaneKey<'_>, id: RunId, run: &Run, order: QueueOrder, waiting: u32) {
+    fn put(&mut self, key: LaneKey<'_>, id: RunId, run: &Run, pool: &PoolSettings, waiting: u32) {
         if waiting > 0 && run.is_tired() {
             self.evicted_too_often.insert(id, ())
         } else {
             self.evicted_too_often.remove(&id)
         };
         let demand = run.demand();
-        let rank = Rank::of(id, run, order);
+        let rank = Rank::of(id, run, pool);
         // Remove the entries that the run had before it was promoted.
-        let mut band = Band::of(run.priority);
-        while order != QueueOrder::Strict && band < run.band {
+        let mut band = run.own_band();
+        while pool.order != QueueOrder::Strict && band < run.band {
             self.set_entry(key, demand, rank.in_band(band), QueuedRun::GONE);
             band = band.higher();
         }
-        let queued = QueuedRun { waiting, queued: run.queued, rises_at: run.rises_at(order) };
+        let queued = QueuedRun { waiting, queued: run.queued, rises_at: run.rises_at(pool.order) };
         self.set_entry(key, demand, rank, queued);
     }
 

@@ -1,7 +1,7 @@
 //! The rank of a waiting run, and the runs with one demand in the order of their ranks.
 
 use super::demands::DemandBounds;
-use crate::command::QueueOrder;
+use crate::command::{PoolSettings, QueueOrder};
 use crate::demand::Demand;
 use crate::ids::RunId;
 use crate::page_map::{Key, PageMap};
@@ -33,11 +33,19 @@ fn find_handicap(run: &Run) -> Option<i64> {
     Some((u128::from(MAX_HANDICAP.0) * time / (time + u128::from(MIDDLE_RUN_TIME.0))) as i64)
 }
 
+/// The part of a rank that is compared before shares: a run's [queue band](Run::queue_band), and then the band that it has
+/// reached by waiting.
+pub(crate) type Standing = Reverse<(Band, Band)>;
+
+/// The standings from which a run can be promoted.
+const RISING: [(Band, Band); 3] =
+    [(Band::Low, Band::Low), (Band::Low, Band::Medium), (Band::Medium, Band::Medium)];
+
 /// The sort key of a run among all runs of its team that wait for its pool. The smallest rank is first. A rank does not
 /// change with time, because all runs age at the same rate.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Rank {
-    band: Reverse<Band>,
+    standing: Standing,
     key: i64,
     run: RunId,
     /// The band without promotions. It does not affect the order, since runs differ in `run`.
@@ -45,11 +53,11 @@ pub struct Rank {
 }
 
 impl Rank {
-    /// Returns the rank of `run` in a queue with the given `order`.
-    pub fn of(id: RunId, run: &Run, order: QueueOrder) -> Rank {
-        let (priority, priority_band) = (i64::from(run.priority), Band::of(run.priority));
+    /// Returns the rank of `run` in the queue of `pool`.
+    pub fn of(id: RunId, run: &Run, pool: &PoolSettings) -> Rank {
+        let (priority, priority_band) = (i64::from(run.priority), run.own_band());
         let queued = i64::try_from(run.queued.0).unwrap_or(i64::MAX / 2);
-        let is_strict = order == QueueOrder::Strict;
+        let is_strict = pool.order == QueueOrder::Strict;
         let key = match find_handicap(run) {
             None if is_strict => -priority,
             None => queued - priority * PRIORITY_POINT.0 as i64,
@@ -58,7 +66,8 @@ impl Rank {
                     - priority * if is_strict { STRICT_POINT } else { SHORT_FIRST_POINT }.0 as i64
             }
         };
-        Rank { band: Reverse(if is_strict { Band::High } else { run.band }), key, run: id, priority_band }
+        let standing = if is_strict { (Band::High, Band::High) } else { (run.queue_band(pool), run.band) };
+        Rank { standing: Reverse(standing), key, run: id, priority_band }
     }
 
     /// Returns the id of the run that has this rank.
@@ -66,9 +75,9 @@ impl Rank {
         self.run
     }
 
-    /// Returns the rank that the same run has in `band`.
+    /// Returns the rank that the same run had when it had risen only to `band`.
     pub(super) fn in_band(self, band: Band) -> Rank {
-        Rank { band: Reverse(band), ..self }
+        Rank { standing: Reverse((self.band().0.min(band), band)), ..self }
     }
 
     /// Returns a rank in the same band that is ordered by `key` in place of priority and age.
@@ -76,9 +85,17 @@ impl Rank {
         Rank { key: i64::try_from(key).unwrap_or(i64::MAX), ..self }
     }
 
-    /// Returns the run's band, which is compared before everything else.
+    /// Returns the band in which the run waits, which is compared before everything else.
     pub(crate) fn band(&self) -> Reverse<Band> {
-        self.band
+        Reverse(self.standing.0.0)
+    }
+
+    pub(crate) fn standing(&self) -> Standing {
+        self.standing
+    }
+
+    fn reached_band(&self) -> Band {
+        self.standing.0.1
     }
 }
 
@@ -190,18 +207,16 @@ impl ShapeQueue {
         ranks.map(|rank| rank.run)
     }
 
-    /// Returns the first run of each band from which runs can be promoted, with the time of its promotion.
+    /// Returns the first run of each standing from which runs can be promoted, with the time of its promotion.
     pub(crate) fn promotions(&self) -> impl Iterator<Item = (RunId, Millis)> + '_ {
-        let bands = [Band::Low, Band::Medium].into_iter().filter(|band| self.bands[*band as usize] > 0);
-        let heads = bands.filter_map(|band| {
-            self.first.filter(|(rank, _)| rank.band.0 == band).or_else(|| {
-                self.find_next(Rank {
-                    band: Reverse(band),
-                    key: i64::MIN,
-                    run: RunId(0),
-                    priority_band: band,
-                })
-            })
+        let standings = RISING.into_iter().filter(|(band, reached)| {
+            self.bands[*reached as usize] > 0 && (band == reached || self.priority_bands[*band as usize] > 0)
+        });
+        let heads = standings.filter_map(|(band, reached)| {
+            let standing = Reverse((band, reached));
+            let has_standing = |(rank, _): &(Rank, QueuedRun)| rank.standing == standing;
+            let before = Rank { standing, key: i64::MIN, run: RunId(0), priority_band: band };
+            self.first.filter(has_standing).or_else(|| self.find_next(before).filter(has_standing))
         });
         heads.map(|(rank, run)| (rank.run, run.rises_at))
     }
@@ -241,7 +256,7 @@ impl ShapeQueue {
             _ => self.others.remove(&ByPriority(rank)),
         };
         if let Some(run) = removed {
-            self.bands[rank.band.0 as usize] -= 1;
+            self.bands[rank.reached_band() as usize] -= 1;
             self.priority_bands[rank.priority_band as usize] -= 1;
             self.waiting -= u64::from(run.waiting);
         }
@@ -259,7 +274,7 @@ impl ShapeQueue {
                 None
             }
         };
-        self.bands[rank.band.0 as usize] += u32::from(before.is_none());
+        self.bands[rank.reached_band() as usize] += u32::from(before.is_none());
         self.priority_bands[rank.priority_band as usize] += u32::from(before.is_none());
         self.waiting = self.waiting + u64::from(run.waiting) - before.map_or(0, |run| u64::from(run.waiting));
     }

@@ -48,7 +48,7 @@ impl State {
         self.claims.iter()
     }
 
-    /// Returns the run whose reservation in `pool` is about to begin, and which therefore keeps its turn when shares
+    /// Returns the run that has the first reservation in `pool`, and which therefore keeps its turn when shares
     /// change. The run may have been held or cancelled since it was pinned.
     pub fn pinned_run(&self, pool: PoolId) -> Option<RunId> {
         self.pool(pool)?.pinned_run

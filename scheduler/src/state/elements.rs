@@ -34,7 +34,7 @@ pub struct Tries {
 }
 
 impl Tries {
-    /// Returns whether the element has been stopped for other runs so often that it is spared from now on.
+    /// Returns whether the element has been stopped for other runs so often that it no longer gives way to its equals.
     pub fn is_exhausted(&self) -> bool {
         self.preempted.saturating_add(self.yielded) >= agreed::PREEMPTIONS
     }

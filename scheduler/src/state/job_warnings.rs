@@ -85,7 +85,8 @@ impl State {
         let subject = self.find_job_subject(id, job)?;
         let members = if job.scheduling.gang.is_some() { job.count } else { 1 };
         let holding = self.find_unrestricted_holding(pool, job.need, members, None);
-        self.run_quota.list_obstacles(&subject, &[holding], now).into_iter().find_map(|obstacle| {
+        let unused = self.copy_unused_quota(now);
+        unused.list_obstacles(&subject, &[holding], now).into_iter().find_map(|obstacle| {
             let QuotaCause::Limit(limit) = obstacle.cause else { return None };
             let (key, scale) = (&obstacle.key, obstacle.key.scope.unit.scale());
             (obstacle.needed > limit).then(|| {

@@ -199,3 +199,9 @@ pub(super) const ENDING_RIGHTS: Migration = Migration(8);
 
 /// Each user has a Unix id, which agents use to confine the user's runs.
 pub(super) const UNIX_IDS: Migration = Migration(8);
+
+/// Guarantees and limits of GPUs count devices in every pool, and a guaranteed GPU comes with its share of the node.
+pub(super) const DEVICE_QUOTAS: Migration = Migration(8);
+
+/// A pool can set the default grace period, and the state records whether a job states its own.
+pub(super) const DEFAULT_GRACE: Migration = Migration(8);

@@ -8,9 +8,10 @@ mod devices;
 mod holdings;
 mod meter;
 
-pub(crate) use devices::is_within_device_share;
+pub(crate) use devices::{is_fraction, is_within_device_share};
 pub(crate) use holdings::{Holding, QuotaSubject};
 pub(crate) use meter::Meter;
+use meter::UseBound;
 
 use crate::allowance::{Allowance, Budget, Period};
 use crate::command::PoolSettings;
@@ -36,7 +37,7 @@ pub struct RunQuotas {
     /// and must not cost a run its reservation.
     #[serde(skip)]
     ceilings: Vec<u64>,
-    /// In a copy, the devices that fractions occupy, if any pool guarantees devices.
+    /// In a copy, the devices that fractions occupy.
     #[serde(skip)]
     devices: Option<Arc<devices::DeviceUse>>,
 }
@@ -72,6 +73,8 @@ pub struct QuotaObstacle {
     pub cause: QuotaCause,
     pub used: u64,
     pub needed: u64,
+    /// Whether `used` or `needed` is higher than the sum of the fractions, because those count as whole GPUs.
+    pub is_rounded_up: bool,
 }
 
 /// The reason why an account allows no further usage.
@@ -189,13 +192,19 @@ impl RunQuotas {
             }
 
             // A limit that the nodes cannot exceed is no bound.
-            let ceiling = self.ceilings.get(at).copied().unwrap_or(u64::MAX);
+            let ceiling = self.find_ceiling(at);
             meter.visit_bounds(subject, now, &mut |bound| {
                 if !matches!(bound.cause, QuotaCause::Limit(limit) if limit >= ceiling) {
+                    let (bound, _) = self.bound_devices(at, subject, holdings, bound);
                     visit(needed, bound.available);
                 }
             });
         }
+    }
+
+    /// Returns the most that the nodes can provide of the meter at the position `at`.
+    fn find_ceiling(&self, at: usize) -> u64 {
+        self.ceilings.get(at).copied().unwrap_or(u64::MAX)
     }
 
     /// Returns whether this copy of the ledger keeps what a team does not lend from other teams.
@@ -219,12 +228,17 @@ impl RunQuotas {
         now: Now,
     ) -> Vec<QuotaObstacle> {
         let mut obstacles = Vec::new();
-        for meter in &self.meters {
-            let needed = meter.measure(subject, holdings);
+        for (at, meter) in self.meters.iter().enumerate() {
+            let amount = meter.measure(subject, holdings);
             meter.visit_bounds(subject, now, &mut |bound| {
-                if bound.available < needed {
-                    let key = RunQuotaKey::from_scope(meter.scope().clone(), bound.level.name(subject));
-                    obstacles.push(QuotaObstacle { key, cause: bound.cause, used: bound.used, needed });
+                let sum = bound.used;
+                let (UseBound { level, cause, used, available }, devices) =
+                    self.bound_devices(at, subject, holdings, bound);
+                if available < amount {
+                    let key = RunQuotaKey::from_scope(meter.scope().clone(), level.name(subject));
+                    let is_rounded_up = used > sum || devices > amount;
+                    let needed = if devices > 0 { devices } else { amount };
+                    obstacles.push(QuotaObstacle { key, cause, used, needed, is_rounded_up });
                 }
             });
         }

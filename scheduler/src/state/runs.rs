@@ -3,7 +3,7 @@
 mod prerequisites;
 
 pub use super::saves::Checkpoint;
-use crate::command::{DependsOn, OnDisconnect, QueueOrder};
+use crate::command::{DependsOn, OnDisconnect};
 use crate::demand::{Demand, rounded};
 use crate::event::Ending;
 use crate::gpus::Devices;
@@ -173,11 +173,6 @@ impl RunExtras {
     }
 }
 
-/// Returns the time that a run waits before it is promoted to the next band.
-pub(crate) fn promotion() -> Millis {
-    if mutants::is(Mutant::RiseEarly) { Millis::seconds(60) } else { agreed::PROMOTION }
-}
-
 impl Run {
     /// Returns the run's team for fair share, or an empty string if it has none.
     pub fn team(&self) -> &str {
@@ -186,17 +181,6 @@ impl Run {
 
     fn prerequisites(&self) -> impl Iterator<Item = RunId> {
         self.terms.iter().flat_map(|extras| &extras.after).map(|(run, _)| *run)
-    }
-
-    /// Returns the time at which the run is promoted to the next band if it is still waiting. Returns `Millis::NEVER`
-    /// in the highest band and in strict order.
-    pub fn rises_at(&self, order: QueueOrder) -> Millis {
-        match (order, self.band) {
-            (QueueOrder::Strict, _) | (_, Band::High) => Millis::NEVER,
-            (QueueOrder::Fair | QueueOrder::People, Band::Low | Band::Medium) => {
-                self.waits_since.after(promotion())
-            }
-        }
     }
 
     /// Returns the run's gang settings, or `None` if its elements start one by one.

@@ -19,6 +19,7 @@ mod main_reasons;
 mod milestones;
 mod notifications;
 mod outdated_agents;
+mod owners;
 mod partitions;
 mod personal_bookings;
 mod pool_rules;

@@ -281,25 +281,6 @@ fn a_team_reclaims_its_nominal_quota() {
     cluster.check();
 }
 
-/// `patient` has risen to the next band by waiting. If it were stopped for `late`, it would start before `late` again.
-#[test]
-fn a_promoted_run_is_not_preempted_by_runs_of_its_new_band() {
-    let mut cluster = ManualCluster::new();
-    cluster.apply_pool(pool_with_preemption(Preemption::Bands, 1));
-    cluster.submit(run_with_priority("first", 75, Need::WholeNode));
-    cluster.submit(run_with_priority("patient", 50, Need::WholeNode));
-    cluster.advance(Millis::seconds(25 * 3600));
-    cluster.submit(run_with_priority("late", 75, Need::WholeNode));
-    let (node, fence) = cluster.attempt_of("first");
-    cluster.end(node, fence, End::Succeeded);
-    cluster.advance(MINUTE);
-    insta::assert_snapshot!(cluster.layout(), @r"
-    n1 Ready free 0: patient
-    waits: late x1
-    ");
-    cluster.check();
-}
-
 #[test]
 fn preemption_for_a_gang_frees_one_node_if_all_members_fit() {
     let mut cluster = ManualCluster::new();

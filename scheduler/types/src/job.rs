@@ -173,7 +173,13 @@ pub struct StatedSettings {
     pub priority: bool,
     /// Whether the job states that it is preemptible.
     pub preemptible: bool,
+    /// Whether the job states its grace period. Any period other than [`DEFAULT_GRACE`] counts as stated.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub grace: bool,
 }
+
+/// The time between SIGTERM and SIGKILL if neither a job nor its pool sets one.
+pub const DEFAULT_GRACE: Millis = Millis::seconds(30);
 
 impl JobSettings {
     /// Returns the partition that the run is in, if its pool has any.

@@ -11,7 +11,8 @@ pub mod agreed {
     pub const GPU_FAILURES: u8 = 2;
     /// The number of evictions of one element that do not count as system failures.
     pub const EVICTIONS: u16 = 1000;
-    /// The number of preemptions and unconfirmed yields after which an element is no longer stopped for another run.
+    /// The number of preemptions and unconfirmed yields after which an element no longer yields, moves, or is preempted
+    /// for a fair share.
     pub const PREEMPTIONS: u16 = 10;
     /// The maximum length, in characters, of a reason such as a provider's error message. Longer reasons are truncated.
     pub const REASON: usize = 1000;

@@ -229,6 +229,13 @@ impl PoolOptions {
         self.team_rules.values().flat_map(|rules| rules.users.values().chain([&rules.everyone]))
     }
 
+    /// Returns whether the pool, a class or a partition has a default that only machine version 8 can apply.
+    pub fn has_preemption_defaults(&self) -> bool {
+        let mut all =
+            self.partitions.values().map(|one| &one.rules).chain(self.classes.values()).chain([&self.rules]);
+        all.any(|rules| rules.defaults.grace.is_some() || rules.defaults.on_preemption.is_some())
+    }
+
     /// Lists the limits of the pool, and those of its classes, partitions and teams.
     pub fn list_all_limits(&self) -> impl Iterator<Item = &RunValues> {
         let partitions = self.partitions.values();

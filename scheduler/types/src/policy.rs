@@ -64,6 +64,8 @@ pub struct PoolOptions {
     /// Whether runs with a short predicted time go first, within their priority band and share.
     #[serde(default)]
     pub short_first: bool,
+    /// Only entries from before machine version 8 depend on this.
+    #[doc(hidden)]
     #[serde(default)]
     pub guarantees: GuaranteeBasis,
     /// Named sets of machines with their own rules. If there are any, each run is in one.
@@ -77,7 +79,8 @@ pub struct PoolOptions {
     pub team_rules: BTreeMap<String, TeamRules>,
 }
 
-/// What a team's guarantee of GPUs stands for in a pool.
+/// What a team's guarantee of GPUs stood for in a pool, before it always stood for devices.
+#[doc(hidden)]
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 #[non_exhaustive]
@@ -131,8 +134,7 @@ pub enum Backfill {
 pub enum Preemption {
     #[default]
     None,
-    /// Runs of a lower band may be stopped. A run that was promoted to a higher band before it started belongs to that
-    /// band.
+    /// Runs whose priority is in a lower band may be stopped, however long they had waited.
     Bands,
     /// Like `Bands`, but runs of the same band may also be stopped if their team has more than its share.
     Shares,

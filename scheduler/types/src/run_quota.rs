@@ -18,7 +18,7 @@ use std::fmt;
 #[serde(rename_all = "snake_case")]
 #[non_exhaustive]
 pub enum QuotaUnit {
-    /// GPUs of any model. A fraction of a GPU counts as that fraction.
+    /// GPUs of any model. Fractions count as the GPUs that they occupy, except in budgets.
     #[default]
     Gpus,
     /// GPUs on machines or VMs with this model, whether or not the run requested the model.

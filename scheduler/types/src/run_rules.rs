@@ -33,9 +33,31 @@ pub struct RunValues {
     /// The members of a gang. This is only a limit.
     #[serde(default)]
     pub nodes: Option<u32>,
-    /// The grace period. This is only a limit, and a longer period is shortened instead of refused.
+    /// The grace period. A period beyond the limit is shortened instead of refused.
     #[serde(default)]
     pub grace: Option<Millis>,
+    /// What becomes of a preempted run. This is only a default, and the present one holds for all runs.
+    #[serde(default)]
+    pub on_preemption: Option<PreemptionAction>,
+}
+
+/// What becomes of a run that is preempted.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum PreemptionAction {
+    Requeue,
+    /// The run fails, as with Slurm's `PreemptMode=CANCEL`.
+    Fail,
+}
+
+impl PreemptionAction {
+    /// Returns the action as a pool file has it.
+    pub const fn name(self) -> &'static str {
+        match self {
+            PreemptionAction::Requeue => "requeue",
+            PreemptionAction::Fail => "fail",
+        }
+    }
 }
 
 impl RunValues {
@@ -53,6 +75,7 @@ impl RunValues {
             gpus: self.gpus.or(other.gpus),
             nodes: self.nodes.or(other.nodes),
             grace: self.grace.or(other.grace),
+            on_preemption: self.on_preemption.or(other.on_preemption),
         }
     }
 
@@ -74,6 +97,7 @@ impl RunValues {
             gpus: exceeds(self.gpus, limits.gpus),
             nodes: exceeds(self.nodes, limits.nodes),
             grace: exceeds(self.grace, limits.grace),
+            on_preemption: None,
         }
     }
 
@@ -92,6 +116,7 @@ impl RunValues {
             gpus: excess.gpus.and(limits.gpus),
             nodes: excess.nodes.and(limits.nodes),
             grace: excess.grace.and(limits.grace),
+            on_preemption: None,
         };
         lowered.or(self)
     }

@@ -1,10 +1,13 @@
 //! Run quotas, which limit the resources that runs hold, recalculated from all attempts. Only the allowances and the
 //! spending of budgets come from the state's ledger; separate checkers judge those.
 
+mod devices;
+
 use super::demand::NaiveDemand;
 use super::elastic::is_resizing;
 use super::gpus::{count_gpus, find_model_name, find_outage, is_mixed, is_suitable};
 use super::runs::{count_elements, is_gang, startable};
+use devices::NaiveFraction;
 use std::collections::BTreeMap;
 use tidegate_scheduler::State;
 use tidegate_scheduler::command::{Place, PoolSettings};
@@ -97,6 +100,17 @@ struct NaiveCharge<'a> {
     claimant: Option<RunId>,
 }
 
+impl NaiveCharge<'_> {
+    fn is_paid_by(&self, holder: &QuotaHolder) -> bool {
+        match holder {
+            QuotaHolder::Everyone => true,
+            QuotaHolder::Team(team) => self.team == team,
+            QuotaHolder::User(user) => self.user == user,
+            _ => false,
+        }
+    }
+}
+
 /// The accounts of one scope. GPUs are counted in thousandths.
 #[derive(Clone)]
 pub(crate) struct NaiveMeter<'a> {
@@ -105,6 +119,8 @@ pub(crate) struct NaiveMeter<'a> {
     /// The accounts as the state lists them.
     pub(crate) accounts: Vec<RunQuotaAccount>,
     charges: Vec<NaiveCharge<'a>>,
+    /// The fractions of GPUs among the charges.
+    fractions: Vec<NaiveFraction<'a>>,
     /// The total capacity of all nodes in the scope, or `None` where lending is not enforced.
     capacity: Option<u64>,
     /// The part of `capacity` that is idle but out of service, and so is not left for an owner.
@@ -188,6 +204,12 @@ impl<'a> NaiveMeter<'a> {
         }
     }
 
+    /// Charges one element of `run`, or one gang, that holds `parts`.
+    fn add_parts(&mut self, run: RunId, pool: &Pool, parts: &[HeldPart], claimant: Option<RunId>) {
+        self.add(run, self.measure(run, pool, parts), claimant);
+        self.add_fractions(run, pool, parts, claimant);
+    }
+
     fn add_queued_runs(&mut self) {
         let state = self.state;
         for (id, run) in state.runs().iter().filter(|(_, run)| run.ended.is_none()) {
@@ -199,13 +221,7 @@ impl<'a> NaiveMeter<'a> {
     }
 
     pub(crate) fn count_held(&self, holder: &QuotaHolder) -> u64 {
-        let is_charged = |charge: &&NaiveCharge<'_>| match holder {
-            QuotaHolder::Everyone => true,
-            QuotaHolder::Team(team) => charge.team == team,
-            QuotaHolder::User(user) => charge.user == user,
-            _ => false,
-        };
-        self.charges.iter().filter(is_charged).map(|charge| charge.amount).sum()
+        self.charges.iter().filter(|charge| charge.is_paid_by(holder)).map(|charge| charge.amount).sum()
     }
 
     pub(crate) fn find_account(&self, holder: &QuotaHolder) -> Option<&RunQuotaAccount> {
@@ -244,11 +260,6 @@ impl<'a> NaiveMeter<'a> {
         allowance.map_or(0, |allowance| allowance.nominal * self.scope.unit.scale())
     }
 
-    /// Returns the amount that `team` owns but does not currently hold.
-    fn count_unused(&self, team: &str) -> u64 {
-        self.find_nominal(team).saturating_sub(self.count_held(&QuotaHolder::Team(team.into())))
-    }
-
     fn list_owners(&self) -> impl Iterator<Item = (&str, Allowance)> {
         self.accounts.iter().filter_map(|account| match (&account.key.holder, account.allowance?) {
             (QuotaHolder::Team(team), allowance) if allowance.nominal > 0 => Some((team.as_str(), allowance)),
@@ -263,15 +274,22 @@ impl<'a> NaiveMeter<'a> {
     /// Returns how much more `team` may hold beside what other teams keep for themselves, or `None` if they keep
     /// nothing or lending is not enforced.
     pub(crate) fn count_room_beside_owners(&self, team: &str) -> Option<u64> {
+        self.count_lent_room(team, &|holder| self.count_held(holder))
+    }
+
+    /// Counts like [`Self::count_room_beside_owners`], if `count` tells what each holder has in use.
+    fn count_lent_room(&self, team: &str, count: &dyn Fn(&QuotaHolder) -> u64) -> Option<u64> {
+        let count_unused =
+            |team: &str| self.find_nominal(team).saturating_sub(count(&QuotaHolder::Team(team.into())));
         let (capacity, limit) = (self.capacity?, self.find_limit(&QuotaHolder::Everyone));
         let count_kept = |(owner, allowance): (&str, Allowance)| {
             let lent = if limit.is_some() { 0 } else { allowance.lending_limit.unwrap_or(allowance.nominal) };
-            self.count_unused(owner).saturating_sub(lent * self.scope.unit.scale())
+            count_unused(owner).saturating_sub(lent * self.scope.unit.scale())
         };
         let kept: u64 = self.list_owners().filter(|(owner, _)| *owner != team).map(count_kept).sum();
         let usable = capacity.saturating_sub(self.outage).min(limit.unwrap_or(capacity));
-        let shared = usable.saturating_sub(self.count_held(&QuotaHolder::Everyone) + kept);
-        (kept > 0).then(|| shared.max(self.count_unused(team)))
+        let shared = usable.saturating_sub(count(&QuotaHolder::Everyone) + kept);
+        (kept > 0).then(|| shared.max(count_unused(team)))
     }
 
     /// Returns how much more a user may hold for a team.
@@ -338,9 +356,16 @@ impl<'a> NaiveRunQuota<'a> {
         let (accounts, groups) = (state.run_quota().list_accounts(now), group_attempts(state));
         let count = |accounts: &[RunQuotaAccount]| {
             let (scope, accounts) = (accounts[0].key.scope.clone(), accounts.to_vec());
-            let mut meter =
-                NaiveMeter { state, scope, accounts, charges: Vec::new(), capacity: None, outage: 0 };
-            groups.iter().for_each(|group| meter.add(group.run, meter.measure_group(group), None));
+            let mut meter = NaiveMeter {
+                state,
+                scope,
+                accounts,
+                charges: Vec::new(),
+                fractions: Vec::new(),
+                capacity: None,
+                outage: 0,
+            };
+            groups.iter().for_each(|group| meter.add_parts(group.run, group.pool, &group.parts, None));
             if meter.scope.unit == QuotaUnit::QueuedRuns {
                 meter.add_queued_runs();
             }
@@ -381,7 +406,7 @@ impl<'a> NaiveRunQuota<'a> {
         weights.filter(|(_, weight)| *weight != 1).max().map(|(_, weight)| weight)
     }
 
-    /// Returns a meter that forbids one element of `run`, or one gang, to take `parts`, if any.
+    /// Returns a meter that forbids one element of `run`, or one gang, to take `parts` on empty GPUs, if any.
     pub(crate) fn find_obstacle(
         &self,
         run: RunId,
@@ -390,16 +415,22 @@ impl<'a> NaiveRunQuota<'a> {
     ) -> Option<&NaiveMeter<'a>> {
         self.meters.iter().find(|meter| {
             let needed = meter.measure(run, pool, parts);
-            needed > 0 && needed > meter.count_room_for(run)
+            needed > 0 && needed > meter.count_room_on_empty_gpus(run, parts[0].0)
         })
     }
 
-    /// Returns whether quota forbids a run to start in a pool, whatever nodes it gets.
+    /// Returns whether quota forbids a run to start in a pool, whatever nodes it gets. A fraction may still fit on a GPU
+    /// that its accounts occupy.
     pub(crate) fn forbids(&self, state: &State, run: RunId, pool: &Pool) -> bool {
         state.run(run).filter(|_| !self.meters.is_empty()).map(NaiveDemand::of).is_some_and(|demand| {
             let parts = vec![find_part(state, pool, demand.need, None); demand.members as usize];
             self.find_obstacle(run, pool, &parts).is_some()
         })
+    }
+
+    /// Returns whether the sums alone forbid a run to start in a pool, whatever GPUs it gets.
+    pub(crate) fn surely_forbids(&self, state: &State, run: RunId, pool: &Pool) -> bool {
+        !self.allows_without(state, run, pool, &[])
     }
 
     /// Returns whether quota would let `run` start in `pool` once all of `victims` have stopped.
@@ -423,19 +454,26 @@ impl<'a> NaiveRunQuota<'a> {
     pub(crate) fn count_members_allowed(&self, run: RunId, pool: &Pool, part: HeldPart) -> u64 {
         let meters = self.meters.iter().filter(|meter| meter.counts_run(run, pool));
         let counts = meters.filter_map(|meter| {
-            meter.count_room_for(run).checked_div(meter.measure_resource(Some(run), pool, &[part]))
+            meter.count_room_on_empty_gpus(run, part.0).checked_div(meter.measure_resource(
+                Some(run),
+                pool,
+                &[part],
+            ))
         });
         counts.min().unwrap_or(u64::MAX)
     }
 
     /// Charges one element of `run`, or one gang, that takes `parts`. `claimant` is the run if it only claims them.
     pub(crate) fn charge(&mut self, run: RunId, pool: &Pool, parts: &[HeldPart], claimant: Option<RunId>) {
-        self.meters.iter_mut().for_each(|meter| meter.add(run, meter.measure(run, pool, parts), claimant));
+        self.meters.iter_mut().for_each(|meter| meter.add_parts(run, pool, parts, claimant));
     }
 
     /// Counts one further member of a gang that is counted as a run already.
     pub(crate) fn charge_member(&mut self, run: RunId, pool: &Pool, part: HeldPart) {
-        self.meters.iter_mut().for_each(|meter| meter.add(run, meter.measure_member(run, pool, part), None));
+        for meter in &mut self.meters {
+            meter.add(run, meter.measure_member(run, pool, part), None);
+            meter.add_fractions(run, pool, &[part], None);
+        }
     }
 
     /// Counts the claim of a run that still waits. A run that is being resized keeps the quota of its claimed members.
@@ -457,6 +495,9 @@ impl<'a> NaiveRunQuota<'a> {
     }
 
     pub(crate) fn refund_claim(&mut self, run: RunId) {
-        self.meters.iter_mut().for_each(|meter| meter.charges.retain(|charge| charge.claimant != Some(run)));
+        for meter in &mut self.meters {
+            meter.charges.retain(|charge| charge.claimant != Some(run));
+            meter.fractions.retain(|fraction| fraction.charge.claimant != Some(run));
+        }
     }
 }

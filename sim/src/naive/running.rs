@@ -68,22 +68,29 @@ impl NaiveRunningLimit {
                 !gangs.iter().filter(is_overdue).any(|(_, run)| is_restricted(state, run.pool, context.wall))
                     && !state.claims().filter_map(|(id, _)| state.run(id)).any(|run| is_resizing(state, run));
             let first = gangs.iter().filter(is_first).filter(is_overdue).filter(possible);
-            first.min_by_key(|(id, run)| (Reverse(run.band as u8), run.queued, *id)).copied()
+            first.min_by_key(|(id, run)| (Reverse(find_band(state, run)), run.queued, *id)).copied()
         });
-        let kept =
-            kept.map(|(run, of)| GangReservation { run, band: of.band as u8, members: of.elements.count() });
+        let kept = kept.map(|(run, of)| GangReservation {
+            run,
+            band: find_band(state, of),
+            members: of.elements.count(),
+        });
         NaiveRunningLimit { all, kept, is_exact }
     }
 
     /// Returns how many elements `run` may start.
-    pub(crate) fn for_run(&self, id: RunId, run: &Run) -> u32 {
+    pub(crate) fn for_run(&self, state: &State, id: RunId, run: &Run) -> u32 {
         match self.kept {
-            Some(kept) if kept.run != id && run.band as u8 <= kept.band => {
+            Some(kept) if kept.run != id && find_band(state, run) <= kept.band => {
                 self.all.saturating_sub(kept.members)
             }
             _ => self.all,
         }
     }
+}
+
+fn find_band(state: &State, run: &Run) -> u8 {
+    state.pool(run.pool).map_or(0, |pool| runs::find_queue_band(&pool.settings, run))
 }
 
 /// Returns `true` if `run` has enough nodes or can get them. A run that is short of nodes must not keep others from

@@ -7,6 +7,7 @@ use tidegate_scheduler::State;
 use tidegate_scheduler::command::{PoolSettings, QueueOrder};
 use tidegate_scheduler::event::Ending;
 use tidegate_scheduler::ids::{NodeId, PoolId, RunId, WorkspaceId};
+use tidegate_scheduler::policy::{Band, Preemption};
 use tidegate_scheduler::state::elements::ElementState;
 use tidegate_scheduler::state::nodes::Node;
 use tidegate_scheduler::state::pools::Pool;
@@ -104,23 +105,27 @@ pub(crate) fn nodes_to_keep(state: &State, id: PoolId, pool: &Pool, starts_on: &
     settings.min_instances.max(headroom)
 }
 
-/// The sort key of a run in the queue: its band, its queueing time adjusted for priority, and its ID.
-pub(crate) type QueuePosition = (Reverse<u8>, i128, RunId);
+/// Returns the band in which `run` waits. Where bands preempt, waiting takes no run past a higher one.
+pub(crate) fn find_queue_band(pool: &PoolSettings, run: &Run) -> u8 {
+    (if pool.policy.preemption == Preemption::None { run.band } else { Band::of(run.priority) }) as u8
+}
+
+/// The sort key of a run in the queue: its bands, its queueing time adjusted for priority, and its ID.
+pub(crate) type QueuePosition = (Reverse<(u8, u8)>, i128, RunId);
 
 /// Returns the sort key of `run` among the runs with the same shares, or among all runs if the order is strict. The
 /// smallest key starts first.
 pub(crate) fn queue_position(pool: &PoolSettings, id: RunId, run: &Run) -> QueuePosition {
     let (priority, queued) = (i128::from(run.priority), i128::from(run.queued.0));
+    let bands = (find_queue_band(pool, run), run.band as u8);
     match (pool.order, find_handicap(run)) {
         // Six minutes of waiting are worth a point of priority.
-        (QueueOrder::Fair | QueueOrder::People, None) => {
-            (Reverse(run.band as u8), queued - priority * 6 * MINUTE, id)
-        }
+        (QueueOrder::Fair | QueueOrder::People, None) => (Reverse(bands), queued - priority * 6 * MINUTE, id),
         (QueueOrder::Fair | QueueOrder::People, Some(handicap)) => {
-            (Reverse(run.band as u8), queued + handicap - priority * 4 * 60 * MINUTE, id)
+            (Reverse(bands), queued + handicap - priority * 4 * 60 * MINUTE, id)
         }
-        (QueueOrder::Strict, None) => (Reverse(0), -priority, id),
-        (QueueOrder::Strict, Some(handicap)) => (Reverse(0), queued + handicap - (priority << 64), id),
+        (QueueOrder::Strict, None) => (Reverse((0, 0)), -priority, id),
+        (QueueOrder::Strict, Some(handicap)) => (Reverse((0, 0)), queued + handicap - (priority << 64), id),
     }
 }
 

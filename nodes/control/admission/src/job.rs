@@ -7,7 +7,7 @@ use crate::request::CommandRequest;
 use std::collections::BTreeSet;
 use tidegate_scheduler::command::{After, DependsOn, OnDisconnect, Scheduling, Submit};
 use tidegate_scheduler::ids::ContentId;
-use tidegate_scheduler::job::{AfterMilestone, JobSettings, Milestone};
+use tidegate_scheduler::job::{AfterMilestone, DEFAULT_GRACE, JobSettings, Milestone};
 use tidegate_scheduler::limits::agreed;
 use tidegate_scheduler::policy::{Gang, Serverless};
 use tidegate_scheduler::resources::{Need, Resources};
@@ -15,8 +15,6 @@ use tidegate_scheduler::time::Millis;
 use tidegate_spec::{CommandJob, DataPath, RunPurpose, Tier, find_unsupported};
 use tidegate_store::{ContentAddress, Digest};
 
-/// Time between SIGTERM and SIGKILL if the job does not set `grace_period`.
-const DEFAULT_GRACE: Millis = Millis::seconds(30);
 /// The experiment of jobs that do not name one.
 const DEFAULT_EXPERIMENT: &str = "Default";
 
@@ -116,6 +114,7 @@ fn record_stated(job: &CommandJob, settings: &mut JobSettings) {
     settings.stated.time_limit = timeout.map(Millis::seconds);
     settings.stated.priority = job.states_priority();
     settings.stated.preemptible = job.tidegate.preemptible.is_some();
+    settings.stated.grace = job.tidegate.grace_period.is_some();
     settings.is_session = job.is_session();
     settings.is_service = purpose == RunPurpose::Endpoint;
 }

@@ -11,7 +11,7 @@ use tidegate_scheduler::gpu_record::{GpuHealth, GpuRecord};
 use tidegate_scheduler::ids::{ContentId, DEFAULT_WORKSPACE, NodeId};
 use tidegate_scheduler::isolation::Isolation;
 use tidegate_scheduler::machine::{Admits, JoinToken, JoiningMachine, Labels};
-use tidegate_scheduler::policy::{Backfill, GuaranteeBasis, PoolOptions, Preemption};
+use tidegate_scheduler::policy::{Backfill, PoolOptions, Preemption};
 use tidegate_scheduler::resources::{Resources, Tier, VmSize};
 use tidegate_scheduler::run_quota::TeamChange;
 use tidegate_scheduler::state::apply::Changes;
@@ -49,9 +49,6 @@ impl CaseDriver<'_> {
             let mut options = Box::<PoolOptions>::default();
             options.yield_after = rules.yield_after.map(Millis::seconds);
             options.defragments = rules.defragments;
-            if rules.guarantees_devices {
-                options.guarantees = GuaranteeBasis::Devices;
-            }
             options.short_first = rules.short_first;
             options.fallback_after = Millis::seconds(rules.fallback_after);
             if pool == 0 && self.case.has_partitions() {

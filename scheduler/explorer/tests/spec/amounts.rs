@@ -122,23 +122,32 @@ impl TinyCluster {
 
     /// Returns the thousandths of GPUs that the selected units of `team` count against its guarantee.
     pub(super) fn sum_occupied(&self, team: usize, selects: impl Fn(&RunningUnit) -> bool) -> u32 {
-        let mut amounts = 0;
-        let mut devices = GpuSet::NONE;
-        for unit in self.units.iter().filter(|unit| self.job(unit.run).team == team && selects(unit)) {
-            if self.pool_of(unit.run).guarantees_devices {
-                devices = devices | (unit.gpus() - GpuSet::HOSTS);
-            } else {
-                amounts += self.job(unit.run).measure(unit.gpus());
-            }
-        }
-        amounts + devices.count() * WHOLE
+        let units = self.units.iter().filter(|unit| self.job(unit.run).team == team && selects(unit));
+        (units.map(RunningUnit::gpus).collect::<GpuSet>() - GpuSet::HOSTS).count() * WHOLE
     }
 
-    /// Returns what one member of `unit` counts against its team's guarantee. Where devices are guaranteed, a team's
-    /// fractions on one device divide it in proportion to their sizes.
+    /// Returns the GPUs among `within` that the selected jobs occupy once `run` has started on `gpus`. Fractions that exceed
+    /// one GPU together need another.
+    pub(super) fn count_occupied_after(
+        &self,
+        run: usize,
+        gpus: GpuSet,
+        within: GpuSet,
+        selects: impl Fn(&TinyJob) -> bool,
+    ) -> u32 {
+        if !self.has_uneven_jobs {
+            return (self.sum_held(within, selects) + self.job(run).measure(gpus & within)) / WHOLE;
+        }
+        let devices = self.nodes.iter().map(|node| node.gpus).collect::<GpuSet>() & within;
+        let sum_on = |gpu: GpuSet| self.sum_held(gpu, &selects) + self.job(run).measure(gpus & gpu);
+        devices.list_subsets(1).map(|gpu| sum_on(gpu).div_ceil(WHOLE)).sum()
+    }
+
+    /// Returns what one member of `unit` counts against its team's guarantee. A team's fractions on one device divide it in
+    /// proportion to their sizes.
     pub(super) fn weigh_member(&self, unit: &RunningUnit) -> u32 {
         let job = self.job(unit.run);
-        if !self.pool_of(unit.run).guarantees_devices || job.gpu_milli.is_multiple_of(WHOLE) {
+        if job.gpu_milli.is_multiple_of(WHOLE) {
             return job.gpus_per_member * job.gpu_milli;
         }
         let staying = self.without(|other| other.notice.is_some() && other.id != unit.id);

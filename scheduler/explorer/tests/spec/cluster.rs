@@ -49,7 +49,6 @@ pub(crate) struct TinyPool {
     pub(crate) defragments: bool,
     pub(crate) short_first: bool,
     pub(crate) fallback_after: Seconds,
-    pub(crate) guarantees_devices: bool,
     /// Whether the VMs are of low priority, so that runs with a deadline may leave them for any other pool.
     pub(crate) is_spot: bool,
     pub(crate) access: PoolAccess,

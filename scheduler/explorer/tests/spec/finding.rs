@@ -141,7 +141,6 @@ impl TinyCluster {
             .with_if(self.runs.iter().any(|run| run.job.deadline.is_some()), "deadline")
             .with_if(self.runs.iter().any(|run| run.job.is_service), "service")
             .with_if(self.runs.iter().any(|run| run.is_retried), "retry")
-            .with_if(self.pool_of(run).guarantees_devices, "devices")
             .with_if(self.runs.iter().any(|run| run.partition.is_some()), "partitions")
             .with_if(job.needs_one_model, "one-model")
             .with_if(self.is_holder(run), "holder")

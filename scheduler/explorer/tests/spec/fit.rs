@@ -131,7 +131,7 @@ impl TinyCluster {
             |limit: Option<u32>, held: u32, more: u32| more > 0 && limit.is_some_and(|max| held + more > max);
         let exceeds_gpus = |limit: Option<u32>, within: GpuSet, selects: &dyn Fn(&TinyJob) -> bool| {
             limit.is_some_and(|max| {
-                exceeds(Some(max * WHOLE), self.sum_held(within, selects), job.measure(gpus & within))
+                job.measure(gpus & within) > 0 && self.count_occupied_after(run, gpus, within, selects) > max
             })
         };
         let running = self.units.iter().filter(|unit| self.job(unit.run).user == job.user).count() as u32;
@@ -167,13 +167,12 @@ impl TinyCluster {
         unlent > 0 && (in_service - taken).count() < unlent + gpus.count()
     }
 
-    /// Returns whether the team of `run` stays within its guarantee if it gets `more` GPUs. Where devices are
-    /// guaranteed, a fraction needs a whole one.
+    /// Returns whether the team of `run` stays within its guarantee if it gets `more` GPUs. A fraction needs
+    /// a whole one.
     pub(super) fn is_guaranteed(&self, run: usize, more: u32) -> bool {
         let job = self.job(run);
-        let each = if self.pool_of(run).guarantees_devices { WHOLE } else { job.gpu_milli };
         let guarantee = self.teams[job.team].guarantee * WHOLE;
-        job.has_gpus() && guarantee > 0 && self.sum_occupied(job.team, |_| true) + more * each <= guarantee
+        job.has_gpus() && guarantee > 0 && self.sum_occupied(job.team, |_| true) + more * WHOLE <= guarantee
     }
 
     /// Returns whether quota alone would keep `run` waiting, even if all GPUs of its pool were free.

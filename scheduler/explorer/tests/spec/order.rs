@@ -4,7 +4,7 @@
 
 use super::cluster::{RunningUnit, TinyBackfill, TinyCluster, TinyOrder};
 use super::gpu_set::GpuSet;
-use super::{PINNING_TIME, RESERVATION_WAIT, RuleReading, Seconds};
+use super::{RESERVATION_WAIT, RuleReading, Seconds};
 
 /// The effect of a start on the runs that may be ahead of it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -49,12 +49,12 @@ impl TinyCluster {
         one <= 60 && other >= 300 && !has_history && !self.may_be_pinned(second, first)
     }
 
-    /// Returns whether `run` may stay ahead of a `newcomer`, because its reservation for several GPUs is about to begin.
+    /// Returns whether `run` may stay ahead of a `newcomer`, because it has a reservation for several GPUs.
     fn may_be_pinned(&self, run: usize, newcomer: usize) -> bool {
         self.count_needed(run) > 1
             && self.pool_of(run).order != TinyOrder::Strict
             && self.runs[run].waits_since <= self.runs[newcomer].waits_since
-            && self.forecast(run, RuleReading::May).is_some_and(|(start, _)| start <= self.now + PINNING_TIME)
+            && self.forecast(run, RuleReading::May).is_some()
     }
 
     /// Applies the rules that go before the order of the queue: fallbacks, bookings and guarantees.

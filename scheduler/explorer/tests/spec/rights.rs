@@ -125,8 +125,7 @@ impl TinyCluster {
         reading: RuleReading,
     ) -> bool {
         let (job, victim) = (self.job(run), self.job(unit.run));
-        let has_right = self.pool_of(run).guarantees_devices
-            && victim.team != job.team
+        let has_right = victim.team != job.team
             && job.is_within_share()
             && !victim.is_within_share()
             && self.is_guaranteed(run, size * job.gpus_per_member);
@@ -249,7 +248,7 @@ impl TinyCluster {
         reading: RuleReading,
     ) -> bool {
         // A guarantee of devices does not cover a run that exceeds their share of the node.
-        let exceeds_share = self.pool_of(run).guarantees_devices && !self.job(run).is_within_share();
+        let exceeds_share = !self.job(run).is_within_share();
         let is_owner = self.is_guaranteed(run, size * self.job(run).gpus_per_member) && !exceeds_share;
         (0..TEAMS).filter(|team| *team != self.job(run).team).all(|team| {
             let (mut lost, mut largest, mut recalled) = (0, 0, 0);

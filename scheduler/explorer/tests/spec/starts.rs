@@ -6,7 +6,7 @@ use super::cluster::{
 use super::finding::{BreachKind, PropertyBreach};
 use super::gpu_set::GpuSet;
 use super::order::StartEffect;
-use super::{EXPECTED_BOOT_TIME, IMMINENT, RuleReading};
+use super::{EXPECTED_BOOT_TIME, RuleReading};
 
 /// Checks the starts and moves that lead from `before` to `after`, and updates the promises in `after`.
 pub(crate) fn check_starts(
@@ -120,13 +120,12 @@ impl TinyCluster {
             let is_waiting = self.count_needed(run) > 1 && self.list_waiting().any(|waiting| waiting == run);
             let start = is_waiting.then(|| self.forecast(run, RuleReading::Must)).flatten();
             let since = reserved_since.filter(|since| *since >= waits_since).unwrap_or(self.now);
-            let is_first = start.is_some_and(|(start, _)| {
+            let is_first = start.is_some_and(|_| {
                 let mut rivals =
                     self.list_waiting().filter(|other| *other != run && self.runs[*other].pool == pool);
                 rivals.all(|other| {
                     let TinyRun { queued, job, .. } = self.runs[other];
-                    let is_latecomer =
-                        queued > since && queued + IMMINENT >= start && job.band == self.job(run).band;
+                    let is_latecomer = queued > since && job.band == self.job(run).band;
                     self.is_surely_ahead(run, other)
                         || (is_latecomer && self.is_ahead_given(run, other, true))
                 })
@@ -157,11 +156,10 @@ impl TinyCluster {
         let before = &stages[0];
         let (earliest, wanted) = before.forecast(first, RuleReading::Must)?;
         let is_behind = |run: usize| {
-            // A reservation that is about to begin is not lost to the lower share of a run that has come since.
+            // A reservation is not lost to the lower share of a run that has come since.
             let is_latecomer = started.iter().all(|unit| unit.run != first)
                 && self.runs[first].reserved_since.is_some_and(|since| since < self.runs[run].queued)
                 && self.runs[first].reserved_start == Some(earliest)
-                && self.runs[run].queued + IMMINENT >= earliest
                 && self.job(run).band == self.job(first).band
                 && !self.have_same_share(first, run);
             stages.iter().all(|stage| {

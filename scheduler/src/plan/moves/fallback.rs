@@ -88,7 +88,7 @@ pub(crate) fn move_guests(input: &PlanInput<'_>, index: &Index, growth: &mut Gro
     let find = |id| {
         let run = state.run(id)?;
         let host = state.pool(run.pool)?;
-        Some((Rank::of(id, run, host.settings.order), run))
+        Some((Rank::of(id, run, &host.settings), run))
     };
     let mut guests: Vec<_> = index.waiting_guests(input.now).take(GUESTS_PER_PASS).filter_map(find).collect();
     if guests.is_empty() {

@@ -21,7 +21,7 @@ use crate::policy::Backfill;
 use crate::resources::{Need, Resources};
 use crate::state::State;
 use crate::state::pools::Pool;
-use crate::state::run_quota::{Holding, QuotaSubject, RunQuotas};
+use crate::state::run_quota::{Holding, QuotaSubject, RunQuotas, is_fraction};
 use crate::state::runs::{Attempt, Run};
 use crate::time::Millis;
 use std::cell::OnceCell;
@@ -37,6 +37,8 @@ pub(crate) struct PoolConstraints<'a> {
     pub(crate) quota: RunQuotas,
     /// Whether the pool's machines may differ in a GPU model that a quota names.
     has_models: bool,
+    /// Whether a limit may allow a fraction only on the GPUs that its accounts occupy already.
+    limits_devices: bool,
     /// The ready nodes, grouped by size and GPU model. A run is charged the same on all nodes of a group.
     kinds: OnceCell<Vec<Vec<NodeId>>>,
     /// The CPUs and memory that runs without GPUs must leave for each GPU, or `None` if they may take everything.
@@ -128,6 +130,7 @@ impl<'a> PoolConstraints<'a> {
             pool,
             quota: quota.clone(),
             has_models,
+            limits_devices: quota.limits_devices(&pool.settings),
             kinds: OnceCell::new(),
             share_of_gpu,
             spare: OnceCell::new(),
@@ -150,7 +153,9 @@ impl<'a> PoolConstraints<'a> {
     /// Returns whether quota depends on where a run with `need` starts, or can get tighter when another run ends. Only a
     /// scenario then tells whether it allows a start.
     pub(crate) fn is_intricate(&self, need: Need) -> bool {
-        self.find_kinds(need).is_some() || self.quota.may_withhold()
+        self.find_kinds(need).is_some()
+            || self.quota.may_withhold()
+            || (self.limits_devices && is_fraction(&to_part(need)))
     }
 
     pub(crate) fn add_promise(&mut self, promise: QuotaPromise<'a>) {
@@ -280,6 +285,16 @@ impl<'a> PoolConstraints<'a> {
         let members =
             self.list_examples(run, demand.need, kinds).map(count_members).reduce(u64::saturating_add);
         members.map_or(anywhere, |members| anywhere.min(members / u64::from(demand.members)))
+    }
+
+    /// Counts like [`Self::count_allowed`], for runs that start on nodes which do not exist yet.
+    pub(crate) fn count_allowed_on_new_nodes(&self, run: RunId, demand: &Demand) -> u64 {
+        let holding = Holding {
+            needs_empty_devices: true,
+            ..self.find_holding(run, demand.need, demand.members, None)
+        };
+        let allowed = self.quota.count_allowed(&self.find_subject(run), &[holding], self.input.moment());
+        allowed.min(self.count_allowed(run, demand))
     }
 
     /// Returns whether `run`, with `demand`, stays within its team's guarantee on at least one node.

@@ -271,7 +271,7 @@ impl<'a, 'q> PoolPlacement<'a, 'q> {
             return self.postpone(plan);
         }
 
-        self.pin_imminent_run(plan);
+        self.pin_first_run(plan);
         self.plan_growth(elastic, plan);
         for &run in latecomers {
             self.keep_quota_ahead_of(run);

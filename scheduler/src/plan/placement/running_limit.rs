@@ -54,7 +54,7 @@ impl RunningLimit {
     /// use the reserved part.
     pub(crate) fn of(&self, state: &State, run: RunId) -> u32 {
         let Some(gang) = self.gang.filter(|gang| gang.run != run) else { return self.all };
-        if state.run(run).is_some_and(|run| run.band > gang.band.0) {
+        if state.find_queue_band(run).is_some_and(|band| band > gang.band.0) {
             self.all
         } else {
             self.all.saturating_sub(gang.members)
@@ -158,8 +158,12 @@ fn find_gang_to_reserve(
                 && state.allows_start_after(first.run(), None, &|_| false)
                 && !is_kept_out(PoolInPass { input, id, pool, nodes: index.nodes() }, first.run(), &min)
             {
-                let gang =
-                    WaitingGang { band: Reverse(run.band), queued, run: first.run(), members: min.members };
+                let gang = WaitingGang {
+                    band: Reverse(run.queue_band(&pool.settings)),
+                    queued,
+                    run: first.run(),
+                    members: min.members,
+                };
                 found = Some(found.map_or(gang, |found| found.min(gang)));
             }
             true

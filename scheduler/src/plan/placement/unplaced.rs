@@ -201,7 +201,7 @@ impl<'a> Unplaced<'a> {
             if min.members > 1 || demands_left == 0 {
                 return false;
             }
-            let max = constraints.count_allowed(first, min);
+            let max = constraints.count_allowed_on_new_nodes(first, min);
             if max == 0 {
                 return false;
             }
@@ -292,7 +292,7 @@ impl GangWalk<'_> {
             // Return only gangs that quota and the workspace's limit allow, and each shape only once.
             let demand = must_exist(self.state.run(gangs.first))?.demand();
             if let Some(constraints) = &self.constraints {
-                gangs.count = gangs.count.min(constraints.count_allowed(gangs.first, &demand));
+                gangs.count = gangs.count.min(constraints.count_allowed_on_new_nodes(gangs.first, &demand));
             }
             if gangs.count > 0
                 && gangs.members <= limit.of(self.state, gangs.first)

@@ -4,19 +4,18 @@
 use super::shares::PoolShares;
 use crate::command::QueueOrder;
 use crate::ids::RunId;
-use crate::index::{Lane, Rank};
+use crate::index::{Lane, Rank, Standing};
 use crate::mutants::{self, Mutant};
 use crate::plan::assertions::must_exist;
 use crate::plan::pass::PlanInput;
 use crate::state::pools::Pool;
 use crate::state::quota::Ratio;
-use crate::state::runs::Band;
 use std::cmp::{Ordering, Reverse};
 use std::collections::BinaryHeap;
 
-/// The sort key of a team among teams, or of a person in a team: the band of its next run, whether that run is not
+/// The sort key of a team among teams, or of a person in a team: the standing of its next run, whether that run is not
 /// pinned, its share, the rank of that run, and its index in the walk. The greatest key is next.
-type Turn = Reverse<(Reverse<Band>, bool, Ratio, Rank, usize)>;
+type Turn = Reverse<(Standing, bool, Ratio, Rank, usize)>;
 
 /// A part of a lane, ordered so that the part to serve first is the greatest.
 struct QueuePart<'q, T> {
@@ -190,7 +189,7 @@ impl<'q, T> QueueWalk<'q, T> {
         let PersonTurns { team, share, parts, .. } = &self.people[index];
         if let Some(QueuePart { order: rank, .. }) = parts.peek() {
             self.teams[*team].people.push(Reverse((
-                rank.band(),
+                rank.standing(),
                 self.pinned != Some(rank.run()),
                 *share,
                 *rank,
@@ -201,8 +200,8 @@ impl<'q, T> QueueWalk<'q, T> {
 
     fn requeue_team(&mut self, index: usize) {
         let TeamTurns { share, first, people } = &self.teams[index];
-        if let Some(Reverse((band, is_unpinned, _, rank, _))) = people.peek() {
-            self.order.push(Reverse((*band, *is_unpinned, *share, first.unwrap_or(*rank), index)));
+        if let Some(Reverse((standing, is_unpinned, _, rank, _))) = people.peek() {
+            self.order.push(Reverse((*standing, *is_unpinned, *share, first.unwrap_or(*rank), index)));
         }
     }
 

@@ -60,8 +60,8 @@ impl<'a> PoolShares<'a> {
                 }
                 QueueOrder::Fair | QueueOrder::People => self.find_team_share(run.team(), 0),
             };
-            let rank = Rank::of(id, run, order);
-            Some((rank.band(), pinned != Some(id), share, rank))
+            let rank = Rank::of(id, run, &self.pool.settings);
+            Some((rank.standing(), pinned != Some(id), share, rank))
         };
         find_key(first) < find_key(second)
     }

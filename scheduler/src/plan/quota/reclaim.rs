@@ -160,7 +160,7 @@ pub(crate) fn count_protected_borrowers(state: &State, pool: &Pool, now: Now) ->
     let mut nodes = BTreeSet::new();
     for (_, attempt) in state.attempts().filter(|(_, attempt)| attempt.stopping.is_none()) {
         let Some(run) = state.run(attempt.slot.run) else { continue };
-        if lent.contains(&run.pool) && (run.is_protected() || attempt.tries.is_exhausted()) {
+        if lent.contains(&run.pool) && run.is_protected() {
             nodes.insert(attempt.node);
         }
     }

@@ -212,7 +212,7 @@ impl<'a> StopSupply<'a> {
         if !self.is_outranked(Band::Low, band) {
             return false;
         }
-        let find_lowest = || list_attempts(self.view, |_| true).map(|(.., run)| run.band).min();
+        let find_lowest = || list_attempts(self.view, |_| true).map(|(.., run)| run.own_band()).min();
         self.lowest_band.get_or_init(find_lowest).is_some_and(|lowest| self.is_outranked(lowest, band))
     }
 
@@ -252,7 +252,7 @@ impl<'a> StopSupply<'a> {
 
         if self.view.pool.settings.policy.preemption != Preemption::None {
             for (_, attempt, run) in list_attempts(self.view, |_| true) {
-                record(attempt.slot.run, Resistance::Band(run.band));
+                record(attempt.slot.run, Resistance::Band(run.own_band()));
             }
         }
         for unit in &self.flexible {

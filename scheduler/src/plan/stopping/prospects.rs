@@ -18,7 +18,7 @@ pub(crate) struct ProspectiveStop {
     pub(crate) rule: StopRule,
     /// The time from which the stop is permitted. A shrink may come earlier, at a checkpoint.
     pub(crate) from: Millis,
-    /// Whether the run has reached its limit on preemptions.
+    /// Whether only its limit on preemptions keeps the run from being stopped.
     pub(crate) is_exhausted: bool,
 }
 
@@ -58,7 +58,7 @@ pub(crate) fn list_prospective_stops(
                     run: unit.id,
                     rule: concession.rule.clone(),
                     from: concession.from,
-                    is_exhausted: unit.first().tries.is_exhausted(),
+                    is_exhausted: concession.rule == StopRule::FairShare && unit.first().tries.is_exhausted(),
                 });
             }
         }

@@ -30,13 +30,12 @@ const MAX_SHRINK_WAIT: Millis = Millis::seconds(1800);
 
 /// Returns the band with which a waiting run challenges others.
 ///
-/// Waiting raises a run's band, and so its position in the queue, but gives it no right to stop others. Once the run
-/// has started, the raised band protects it. Otherwise it would be stopped and come first again, in a loop.
+/// Waiting changes only a run's position in the queue. It gives no right to stop others, and no protection from them.
 pub(crate) fn find_challenging_band(run: &Run) -> Band {
     if mutants::is(Mutant::PreemptByAge) {
         return run.band;
     }
-    Band::of(run.priority)
+    run.own_band()
 }
 
 /// Which obstacles to a stop are disregarded. Explanations look further than the planner does.
@@ -269,8 +268,7 @@ impl<'a> Challenger<'a> {
         };
 
         // A protected run is preempted only where its protection has no effect.
-        let mut overrides_protection = unit.first().tries.is_exhausted()
-            || (unit.run.is_protected() && severity != StopSeverity::Preempt);
+        let mut overrides_protection = unit.run.is_protected() && severity != StopSeverity::Preempt;
 
         // No guarantee of GPUs covers a run that exceeds their share of the node, but it is the last to be stopped.
         let mut losses = self.find_losses(unit, severity, restart_size);
@@ -282,7 +280,7 @@ impl<'a> Challenger<'a> {
             losses = losses.into_recalled();
         }
 
-        let rank = StopRank { severity, overrides_protection, band: unit.run.band };
+        let rank = StopRank { severity, overrides_protection, band: unit.run.own_band() };
         let lost = unit.measure_loss(self.view.pool, self.view.input.now);
 
         Concession {
@@ -370,9 +368,7 @@ impl<'a> Challenger<'a> {
             && !self.guarantees.find_losses(unit, 0).is_empty();
         let rule = if reclaims { StopRule::Guarantee } else { self.find_policy_rule(unit)? };
 
-        // The limit on preemptions of one run holds against the pool's policy, but not against an owner.
-        let is_exhausted = unit.first().tries.is_exhausted() && self.outlook != StopOutlook::Unprotected;
-        if !reclaims && (is_exhausted || self.would_forfeit_guarantee(unit)) {
+        if !reclaims && self.would_forfeit_guarantee(unit) {
             return None;
         }
 
@@ -409,11 +405,19 @@ impl<'a> Challenger<'a> {
         }
 
         let band = find_challenging_band(self.run);
-        if unit.run.band < band {
+        if unit.run.own_band() < band {
             return Some(StopRule::Priority);
         }
 
-        if preemption != Preemption::Shares || unit.run.band != band || unit.run.team() == self.run.team() {
+        if preemption != Preemption::Shares
+            || unit.run.own_band() != band
+            || unit.run.team() == self.run.team()
+        {
+            return None;
+        }
+
+        // Equals could take turns for ever, so the count of a run's stops protects it from them, and only from them.
+        if unit.first().tries.is_exhausted() && self.outlook != StopOutlook::Unprotected {
             return None;
         }
         let left = self.shares.find_team_share(unit.run.team(), -(unit.measure_size(self.view.pool) as i64));
@@ -510,7 +514,8 @@ impl<'a> Challenger<'a> {
             return None;
         }
 
-        let rank = StopRank { severity: StopSeverity::Withdraw, overrides_protection: false, band: run.band };
+        let rank =
+            StopRank { severity: StopSeverity::Withdraw, overrides_protection: false, band: run.own_band() };
         Some(Concession {
             what: Conceded::Claim(position),
             rule: StopRule::Priority,

@@ -193,7 +193,6 @@ pub(crate) fn measure_node_loss(state: &State, node: NodeId, now: Now) -> Option
     for unit in StopUnit::group(state, &mut state.attempts_on(node)) {
         let is_stoppable = unit.first().placed.after(pool.settings.policy.min_run_time) <= now.time
             && !unit.run.is_protected()
-            && !unit.first().tries.is_exhausted()
             && unit.count_booked(state, now) == 0;
         if !is_stoppable {
             return None;

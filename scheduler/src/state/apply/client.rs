@@ -480,7 +480,7 @@ impl State {
             return bad(BrokenRule::SizeChanged.text());
         }
         let before = pool.account();
-        let order = pool.settings.order;
+        let (order, preemption) = (pool.settings.order, pool.settings.policy.preemption);
         pool.settings = settings.clone();
         pool.retry_at = self.now;
         let after = pool.account();
@@ -494,6 +494,8 @@ impl State {
         }
         if order != settings.order {
             self.recount_personal_use(id);
+        }
+        if (order, preemption) != (settings.order, settings.policy.preemption) {
             context.touch(IndexUpdate::Order(id));
         }
         Ok(id)

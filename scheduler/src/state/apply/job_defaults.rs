@@ -1,7 +1,7 @@
 //! Gives a job the defaults of its pool or class, and checks it against their limits.
 
 use crate::duration::format_exact;
-use crate::job::Submit;
+use crate::job::{DEFAULT_GRACE, Submit};
 use crate::resources::{Need, Resources};
 use crate::run_rules::{RunRules, RunValues};
 
@@ -61,6 +61,9 @@ fn apply_defaults(defaults: RunValues, submit: &mut Submit) {
     }
     if defaults.preemptible == Some(false) && !submit.settings.stated.preemptible {
         submit.scheduling.protected = true;
+    }
+    if submit.grace == DEFAULT_GRACE && !submit.settings.stated.grace {
+        submit.grace = defaults.grace.unwrap_or(DEFAULT_GRACE);
     }
     if let Need::Part(part) = &mut submit.need {
         let for_gpus = |each: u64| each.saturating_mul(part.gpu_milli.into()).div_ceil(1000);

@@ -88,13 +88,13 @@ impl State {
         settings
     }
 
-    /// Returns the longest grace period in `pool` under `limits`, or `None` if any is allowed.
-    fn find_grace_bound(&self, pool: &Pool, limits: &RunValues) -> Option<Millis> {
+    /// Returns the longest grace period in `pool` under `rules`, or `None` if any is allowed.
+    fn find_grace_bound(&self, pool: &Pool, RunRules { defaults, limits, .. }: &RunRules) -> Option<Millis> {
         let (min, max) = DEFAULT_GRACE_BOUND.into_inner();
         let time = limits.time.or(self.run_quota.has_owners(&pool.settings).then_some(max));
         limits
             .grace
-            .or(time.map(|time| time.clamp(min, max)))
+            .or(time.map(|time| time.clamp(min, max).max(defaults.grace.unwrap_or_default())))
             .filter(|_| self.has_reached(migration::HELD_LIMITS))
     }
 
@@ -187,7 +187,7 @@ impl State {
         if let Some(reason) = apply_rules(&rules, pool.capacity(), submit, is_exempt) {
             return Some(format!("{} {reason}", describe_place(pool, self.select_job_rules(id, submit))));
         }
-        if let Some(bound) = self.find_grace_bound(pool, &rules.limits).filter(|_| !is_exempt) {
+        if let Some(bound) = self.find_grace_bound(pool, &rules).filter(|_| !is_exempt) {
             submit.grace = submit.grace.min(bound);
         }
         refuse(self.describe_stranding(id, pool, submit.need)?)
@@ -383,7 +383,8 @@ impl State {
 
     /// Returns the part of a job's stated settings that the state keeps. The time limit decides to which other pools a
     /// run may move, and which of them `run explain` may suggest.
-    pub(super) fn keep_stated(&self, pool: PoolId, stated: StatedSettings) -> StatedSettings {
+    pub(super) fn keep_stated(&self, pool: PoolId, mut stated: StatedSettings) -> StatedSettings {
+        stated.grace &= self.has_reached(migration::DEFAULT_GRACE);
         let may_move = self.pool(pool).is_some_and(|pool| !pool.settings.policy.fallbacks.is_empty());
         if may_move && self.has_reached(migration::HELD_LIMITS) {
             // A fallback's defaults must not replace what the job states.

@@ -52,6 +52,8 @@ pub(crate) struct Holding<'a> {
     /// How many of `devices` an element that is not placed can do without. On a node with several models, it needs quota
     /// for a model only if it cannot avoid it.
     pub(crate) spare_devices: u32,
+    /// Whether fractions that are not placed cannot share the devices that their accounts occupy, as on a new node.
+    pub(crate) needs_empty_devices: bool,
     /// The number of running runs that the holding counts as.
     pub(crate) running: u64,
     /// The number of queued runs that the holding counts as.
@@ -175,14 +177,15 @@ impl State {
             devices: if attempt.devices.is_empty() { Devices::ALL } else { attempt.devices },
             placed_on: Some(attempt.node),
             spare_devices: 0,
+            needs_empty_devices: false,
             running: u64::from(run.gang().is_none() || first == Some(attempt.slot.element)),
             queued: 0,
         };
         Some((self.find_subject(attempt.slot.run, self.pool(run.pool)?), holding))
     }
 
-    /// Returns whether an attempt holds GPUs of a node that has owners, while its team holds more than it owns. Where
-    /// devices are guaranteed, it also borrows with the CPUs and memory that belong to other GPUs.
+    /// Returns whether an attempt holds GPUs of a node that has owners, while its team holds more than it owns. It also
+    /// borrows with the CPUs and memory that belong to other GPUs.
     pub(crate) fn borrows_gpus(&self, attempt: &Attempt) -> bool {
         if self.exceeds_device_share(attempt) {
             return true;
@@ -272,7 +275,6 @@ impl State {
             return quota;
         }
         quota.ceilings = quota.meters.iter().map(|meter| self.find_ceiling(meter)).collect();
-        self.load_devices(&mut quota);
 
         // What a team withholds also depends on the GPUs that are out of service, and on its runs that are restarting.
         if quota.may_withhold() {
@@ -364,11 +366,11 @@ impl State {
         }
     }
 
-    /// Returns a copy of the run quota ledger that knows the capacity of the pools.
+    /// Returns a copy of the run quota ledger that knows the capacity of the pools, and the devices of fractions.
     ///
     /// The ledger in the state does not, so it would let a run borrow what another team does not lend.
     fn copy_quota(&self) -> RunQuotas {
-        let mut quota = self.run_quota.clone();
+        let mut quota = self.copy_quota_with_devices();
         for meter in quota.meters.iter_mut().filter(|meter| meter.may_withhold()) {
             let capacity = self.measure_capacity(meter);
             Arc::make_mut(meter).set_capacity(capacity);

@@ -94,6 +94,14 @@ pub(super) struct UseBound {
     pub(super) available: u64,
 }
 
+/// The two amounts from which a team may take while other teams do not lend.
+pub(super) struct LendingRoom {
+    /// What is neither used nor withheld.
+    pub(super) shared: u64,
+    /// The rest of the team's own guarantee.
+    pub(super) own: u64,
+}
+
 impl Meter {
     pub(super) fn follow_clock_step(&mut self, before: Now, wall: WallMicros) {
         let each_user = self.each_user;
@@ -256,7 +264,7 @@ impl Meter {
     /// If a limit on all runs is below the capacity, no team lends. Stopping a borrower frees capacity on a node, so an
     /// owner that only that limit blocks could not get its guarantee back.
     fn find_lending_bound(&self, team: &str) -> Option<UseBound> {
-        let capacity = self.capacity?;
+        self.capacity?;
         let kept: u64 = self.list_withheld(team).map(|(_, kept)| kept).sum();
         // A double charge moves an amount from `kept` to `used`, which must not lift the bound.
         let hidden = self.withheld_before_restarts.iter().filter(|(owner, _)| *owner != team);
@@ -265,20 +273,36 @@ impl Meter {
             return None;
         }
 
-        // The team may take what is neither used nor withheld, and always the rest of its own guarantee.
-        let used = self.everyone.used;
-        let shared = self
-            .find_binding_limit()
-            .unwrap_or(capacity)
-            .min(capacity.saturating_sub(self.outage))
-            .saturating_sub(used + kept);
-        let own = self.nominal(team).saturating_sub(self.used_by_team(team));
+        let LendingRoom { shared, own } = self.measure_lending_room(team, 0, &|_| 0);
         Some(UseBound {
             level: AccountLevel::Everyone,
             cause: QuotaCause::Kept(withheld),
-            used,
+            used: self.everyone.used,
             available: shared.max(own),
         })
+    }
+
+    /// Returns what `team` may take, if all runs occupy `extra` beyond their usage, and those of a team its `extra_of`.
+    pub(super) fn measure_lending_room(
+        &self,
+        team: &str,
+        extra: u64,
+        extra_of: &dyn Fn(&str) -> u64,
+    ) -> LendingRoom {
+        let capacity = self.capacity.unwrap_or(u64::MAX);
+        let usable = self.find_binding_limit().unwrap_or(capacity).min(capacity.saturating_sub(self.outage));
+        let kept: u64 =
+            self.list_withheld(team).map(|(owner, kept)| kept.saturating_sub(extra_of(owner))).sum();
+        LendingRoom {
+            shared: usable.saturating_sub(self.everyone.used + extra + kept),
+            own: self.nominal(team).saturating_sub(self.used_by_team(team) + extra_of(team)),
+        }
+    }
+
+    /// Returns the lowest limit of any account.
+    pub(super) fn find_lowest_limit(&self) -> Option<u64> {
+        let lowest = self.list_allowances().filter_map(|allowance| allowance.most()).min()?;
+        Some(lowest * self.scope.unit.scale())
     }
 
     /// Returns the limit on all runs, if it is below the capacity.

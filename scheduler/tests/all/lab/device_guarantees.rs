@@ -1,20 +1,19 @@
-//! Guarantees that stand for devices with their share of the node.
+//! Guarantees and limits that stand for devices, with their share of the node.
 
-use super::support::set_options;
-use super::{A100, build_job, count_running, create_lab, list_attempts, set_quota, settle, submit};
+use super::support::list_places;
+use super::{A100, build_job, complete, count_running, create_lab, list_attempts, set_quota, settle, submit};
 use crate::manual_cluster::ManualCluster;
+use std::collections::BTreeSet;
 use tidegate_scheduler::allowance::Allowance;
 use tidegate_scheduler::command::{ClientCommand, RunLimits};
 use tidegate_scheduler::forecast::{Fork, IndexedFork, reasons};
 use tidegate_scheduler::job::Submit;
-use tidegate_scheduler::policy::GuaranteeBasis;
 use tidegate_scheduler::resources::{Need, Resources};
 use tidegate_scheduler::run_quota::{QuotaHolder, QuotaUnit};
 
 /// Returns a server with 32 CPUs and eight GPUs, of which nlp and vision each own four.
-fn create_divided_lab(basis: GuaranteeBasis) -> ManualCluster {
+fn create_divided_lab() -> ManualCluster {
     let mut cluster = create_lab(&[(8, A100)]);
-    set_options(&mut cluster, |options| options.guarantees = basis);
     for team in ["nlp", "vision"] {
         let allowance = Allowance { nominal: 4, ..Allowance::default() };
         set_quota(&mut cluster, QuotaUnit::Gpus, QuotaHolder::Team(team.into()), allowance);
@@ -35,26 +34,25 @@ fn explain(cluster: &ManualCluster, name: &str) -> String {
 }
 
 #[test]
-fn an_owner_reclaims_the_cpus_of_its_gpus_only_where_devices_are_guaranteed() {
-    for (basis, guest_milli, owner_vcpu, winner) in [
-        (GuaranteeBasis::Amounts, 0, 16, "guest"),
-        (GuaranteeBasis::Devices, 0, 16, "owner"),
+fn an_owner_reclaims_the_cpus_of_its_gpus() {
+    for (guest_milli, owner_vcpu, winner) in [
+        (0, 16, "owner"),
         // The other team's GPU is its own, but the CPUs of the other seven are not.
-        (GuaranteeBasis::Devices, 1000, 16, "owner"),
+        (1000, 16, "owner"),
         // Four GPUs come with 16 CPUs.
-        (GuaranteeBasis::Devices, 0, 17, "guest"),
+        (0, 17, "guest"),
     ] {
-        let mut cluster = create_divided_lab(basis);
+        let mut cluster = create_divided_lab();
         let mut guest = build_sized("guest", "ben@vision", 32, guest_milli);
         guest.scheduling.protected = true;
         submit(&mut cluster, guest);
         submit(&mut cluster, build_sized("owner", "ann@nlp", owner_vcpu, 4000));
         settle(&mut cluster);
 
-        assert_eq!(list_attempts(&cluster, false), [winner], "{basis:?} {guest_milli} {owner_vcpu}");
+        assert_eq!(list_attempts(&cluster, false), [winner], "{guest_milli} {owner_vcpu}");
         assert!(cluster.executions.len() <= 2, "the runs stop each other in turn");
-        if basis == GuaranteeBasis::Amounts {
-            assert!(explain(&cluster, "owner").contains("with `guarantees: devices`, pool lab would"));
+        if winner == "guest" {
+            assert!(explain(&cluster, "owner").contains("the guarantee of team nlp covers only that share"));
         }
     }
 }
@@ -62,7 +60,6 @@ fn an_owner_reclaims_the_cpus_of_its_gpus_only_where_devices_are_guaranteed() {
 #[test]
 fn an_owner_reclaims_a_whole_server_from_a_run_with_one_cpu() {
     let mut cluster = create_lab(&[(4, A100)]);
-    set_options(&mut cluster, |options| options.guarantees = GuaranteeBasis::Devices);
     let allowance = Allowance { nominal: 4, ..Allowance::default() };
     set_quota(&mut cluster, QuotaUnit::Gpus, QuotaHolder::Team("nlp".into()), allowance);
     submit(&mut cluster, build_sized("guest", "ben", 1, 0));
@@ -76,13 +73,8 @@ fn an_owner_reclaims_a_whole_server_from_a_run_with_one_cpu() {
 
 #[test]
 fn fractions_count_as_the_devices_that_they_occupy() {
-    for (basis, gpu_milli, count, left) in [
-        (GuaranteeBasis::Amounts, 600, 6, 6),
-        (GuaranteeBasis::Devices, 600, 6, 4),
-        (GuaranteeBasis::Devices, 350, 10, 8),
-        (GuaranteeBasis::Devices, 500, 8, 8),
-    ] {
-        let mut cluster = create_divided_lab(basis);
+    for (gpu_milli, count, left) in [(600, 6, 4), (350, 10, 8), (500, 8, 8)] {
+        let mut cluster = create_divided_lab();
         let mut parts = build_sized("parts", "ann@nlp", 0, gpu_milli);
         parts.count = count;
         parts.scheduling.protected = true;
@@ -90,22 +82,18 @@ fn fractions_count_as_the_devices_that_they_occupy() {
         submit(&mut cluster, build_job("owner", "cem@vision", 4));
         settle(&mut cluster);
 
-        assert_eq!(count_running(&cluster, "parts"), left, "{basis:?} {gpu_milli}");
-        let has_started = count_running(&cluster, "owner") == 1;
-        assert_eq!(has_started, basis == GuaranteeBasis::Devices);
+        assert_eq!(count_running(&cluster, "parts"), left, "{gpu_milli}");
+        assert_eq!(count_running(&cluster, "owner"), 1);
         assert!(
             cluster.executions.len() <= count as usize + 3,
             "two parts at most restart beside their own team"
         );
-        if !has_started {
-            assert!(explain(&cluster, "owner").contains("`guarantees: devices`"));
-        }
     }
 }
 
 #[test]
 fn an_owner_reclaims_a_slot_of_its_workspace_from_a_borrower() {
-    let mut cluster = create_divided_lab(GuaranteeBasis::Amounts);
+    let mut cluster = create_divided_lab();
     let limits = RunLimits::default().with_max_running(Some(2));
     cluster.execute(ClientCommand::SetWorkspace { workspace: "default".into(), limits }).unwrap();
     submit(&mut cluster, build_job("other-owner", "cem@vision", 1));
@@ -117,4 +105,64 @@ fn an_owner_reclaims_a_slot_of_its_workspace_from_a_borrower() {
     settle(&mut cluster);
     assert_eq!(list_attempts(&cluster, false), ["first", "other-owner"]);
     assert_eq!(cluster.executions.len(), 3);
+}
+
+fn submit_fractions(cluster: &mut ManualCluster, name: &str, owner: &str, gpu_milli: u32, count: u32) {
+    submit(cluster, Submit { count, ..build_sized(name, owner, 0, gpu_milli) });
+}
+
+#[test]
+fn fractions_occupy_no_more_gpus_than_any_limit_allows() {
+    let nlp = || QuotaHolder::Team("nlp".into());
+    let unlent = Allowance { nominal: 4, lending_limit: Some(0), ..Allowance::default() };
+    for (holder, allowance) in [
+        (QuotaHolder::EachUser, Allowance::capped(4)),
+        (nlp(), Allowance::capped(4)),
+        (QuotaHolder::Everyone, Allowance::capped(4)),
+        (QuotaHolder::Team("vision".into()), unlent),
+    ] {
+        for (gpu_milli, running) in [(510, 4), (500, 8), (340, 8), (260, 12)] {
+            let mut cluster = create_lab(&[(4, A100), (4, A100)]);
+            set_quota(&mut cluster, QuotaUnit::Gpus, holder.clone(), allowance);
+            submit_fractions(&mut cluster, "parts", "ann@nlp", gpu_milli, 20);
+            settle(&mut cluster);
+
+            let places = list_places(&cluster, "parts");
+            assert_eq!(places.len(), running, "{holder:?} {gpu_milli}");
+            assert_eq!(BTreeSet::from_iter(places).len(), 4, "{holder:?} {gpu_milli}");
+        }
+    }
+}
+
+#[test]
+fn at_its_limit_a_user_fills_only_the_gpus_that_it_occupies() {
+    let mut cluster = create_lab(&[(4, A100), (4, A100)]);
+    set_quota(&mut cluster, QuotaUnit::Gpus, QuotaHolder::EachUser, Allowance::capped(2));
+    submit_fractions(&mut cluster, "large", "ann", 510, 3);
+    let text = explain(&cluster, "large");
+    assert!(
+        text.contains("with 2 in use, and it needs 1 more") && text.contains("fractions count as"),
+        "{text}"
+    );
+    let state = cluster.core.state();
+    assert!(state.list_occupied_accounts(state.moment()).iter().any(|account| account.used == 2000));
+
+    submit_fractions(&mut cluster, "other", "ben", 490, 2);
+    assert_eq!(list_places(&cluster, "other"), list_places(&cluster, "large"));
+    submit_fractions(&mut cluster, "small", "ann", 200, 1);
+    assert_eq!(count_running(&cluster, "small"), 0);
+    assert!(explain(&cluster, "small").contains("waits for room on one that is counted already"));
+
+    complete(&mut cluster, "other");
+    assert!(list_places(&cluster, "large").contains(&list_places(&cluster, "small")[0]));
+}
+
+#[test]
+fn explain_says_that_fractions_have_filled_a_guarantee() {
+    let mut cluster = create_divided_lab();
+    submit_fractions(&mut cluster, "parts", "ann@nlp", 600, 4);
+    submit(&mut cluster, build_job("guest", "ben", 4));
+    submit(&mut cluster, build_job("more", "ann@nlp", 1));
+    settle(&mut cluster);
+    assert!(explain(&cluster, "more").contains("the guarantee of team nlp has too few left"));
 }

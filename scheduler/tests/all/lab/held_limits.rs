@@ -76,9 +76,7 @@ fn a_chain_of_children_stays_within_each_kind_of_limit() {
         }
         cluster.check();
         let devices = BTreeSet::from_iter(cluster.executions.iter().flat_map(|start| start.devices.iter()));
-        // Quota counts fractions, so those that fit into the limit together may be on different GPUs.
-        let max_devices = if gpu_milli == 400 { 2 } else { max };
-        assert!(devices.len() as u64 <= max_devices, "{unit}: {devices:?}");
+        assert!(devices.len() as u64 <= max, "{unit}: {devices:?}");
         let state = cluster.core.state();
         for account in state.run_quota().list_accounts(state.moment()) {
             assert!(account.used <= max * unit.scale(), "{account:?}");

@@ -54,6 +54,7 @@ layout!(RunValues always { time, priority, preemptible, cpus_per_gpu, memory_mib
     gpus if gpus.is_some(),
     nodes if nodes.is_some(),
     grace if grace.is_some(),
+    on_preemption if on_preemption.is_some(),
 });
 
 layout!(TeamChange always { workspace, team, add, remove, is_closed, deletes } then {

@@ -140,7 +140,8 @@ fn find_fault(at: &AppliedEntry<'_>, id: RunId, to: PoolId) -> Option<&'static s
         Some("that is no fallback whose delay has passed")
     } else if !fits(before, id, to, silent, new_nodes) {
         Some("it cannot start there")
-    } else if !is_holder && NaiveRunQuota::of(before, at.after.moment()).forbids(before, id, before.pool(to)?)
+    } else if !is_holder
+        && NaiveRunQuota::of(before, at.after.moment()).surely_forbids(before, id, before.pool(to)?)
     {
         Some("quota forbids it to start there")
     } else if before.home_pool(id) != Some(to) && exceeds_limits(before, id, run, to) {

@@ -224,7 +224,7 @@ fn scan_queue(state: &State, id: PoolId, pool: &Pool, context: &ScanContext<'_>)
     if queue.iter().any(may_lack_quota) {
         return None;
     }
-    queue.retain(|one| NaiveDemand::of(one.run).members <= limit.for_run(one.id, one.run));
+    queue.retain(|one| NaiveDemand::of(one.run).members <= limit.for_run(state, one.id, one.run));
     let capacity = open(state, id, pool, &silent);
     let list_places =
         |run: &Run| constraints.limit_to_spare(run.need, capacity.count_free(&run.need, &BTreeSet::new()));

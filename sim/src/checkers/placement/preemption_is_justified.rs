@@ -1,5 +1,5 @@
-//! S10: checks the conditions of a preemption that depend on history: the shares of the two teams, the bands that runs
-//! have reached by waiting, and how often the victim was stopped before. The explorer checks the other rules.
+//! S10: checks the conditions of a preemption that depend on history: the shares of the two teams, that waiting has
+//! changed no right, and how often the victim was stopped before. The explorer checks the other rules.
 
 use crate::checkers::planned_stops::{VictimStop, list_stops};
 use crate::checkers::{AppliedEntry, Checker};
@@ -41,16 +41,16 @@ pub(super) fn find_objection(state: &State, stop: &VictimStop<'_>, now: Millis) 
     let may_be_reclaim = *stop.rule == StopRule::Guarantee
         && state.run_quota().has_owners(pool)
         && state.charged_team(by) != state.charged_team(attempt.slot.run);
-    // Waiting raises the band of a run, but gives it no right to preempt.
-    let band = Band::of(waiting.priority);
+    // Waiting raises the band of a run, but gives it neither a right to preempt nor protection.
+    let [band, of_victim] = [waiting, run].map(|run| Band::of(run.priority));
     let why = match pool.policy.preemption {
         _ if may_be_reclaim => return None,
         Preemption::None => "its pool does not allow preemption",
+        _ if of_victim < band => return None,
         _ if attempt.tries.preempted + attempt.tries.yielded >= agreed::PREEMPTIONS => {
             "it was preempted too often"
         }
-        _ if run.band < band => return None,
-        Preemption::Shares if run.band == band && run.team() != waiting.team() => {
+        Preemption::Shares if of_victim == band && run.team() != waiting.team() => {
             (!keeps_share(state, stop, waiting, now)?).then_some("its team has no more than its share")?
         }
         Preemption::Bands | Preemption::Shares => "it is as urgent",

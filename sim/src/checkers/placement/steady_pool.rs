@@ -25,7 +25,7 @@ pub(crate) struct WaitingRun<'a> {
     pub(crate) elements: u32,
     /// The team and the user whose shares decide the run's turn.
     person: (&'a str, &'a str),
-    position: runs::QueuePosition,
+    pub(crate) position: runs::QueuePosition,
 }
 
 impl WaitingRun<'_> {
@@ -55,7 +55,8 @@ pub(crate) fn list_waiting<'a>(state: &'a State, id: PoolId, pool: &Pool) -> Vec
 pub(super) fn find_first<'a>(waiting: &[WaitingRun<'a>]) -> Option<WaitingRun<'a>> {
     let mut left = waiting.iter().filter(|waiting| waiting.elements > 0);
     let first = *left.next()?;
-    let competes = |other: &WaitingRun<'_>| other.run.band == first.run.band && other.person != first.person;
+    let competes =
+        |other: &WaitingRun<'_>| other.position.0 == first.position.0 && other.person != first.person;
     (!left.any(competes)).then_some(first)
 }
 

@@ -192,7 +192,7 @@ fn judge(commands: &[Command], state: &State, context: &PassContext<'_>, wall: W
         let is_exact = limit.is_exact;
         let limit = relevant
             .iter()
-            .map(|(id, run)| if is_exact { limit.for_run(*id, run) } else { limit.all })
+            .map(|(id, run)| if is_exact { limit.for_run(state, *id, run) } else { limit.all })
             .max()
             .map_or(0, u64::from);
         let (gangs, singles): (Vec<_>, Vec<_>) =

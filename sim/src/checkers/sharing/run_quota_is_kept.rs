@@ -65,6 +65,12 @@ fn find_excess(at: &AppliedEntry<'_>, starts: &[StartStep], coverage: &mut Cover
         quota.charge(*id, pool, &parts, None);
         with_claims.charge(*id, pool, &parts, None);
         for meter in quota.meters.iter().filter(|meter| meter.measure(*id, pool, &parts) > 0) {
+            if let Some(holder) = meter.find_overfull_holder(*id) {
+                return Some(format!(
+                    "with {id} on {places:?}, {holder:?} occupies more GPUs than {:?} allow",
+                    meter.accounts
+                ));
+            }
             let room = meter.count_room_for(*id);
             if room == 0 {
                 let is_kept = meter.count_room_beside_owners(state.charged_team(*id)) == Some(0);

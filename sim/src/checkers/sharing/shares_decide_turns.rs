@@ -30,7 +30,7 @@ fn is_rival(state: &State, pool: &Pool, other: &WaitingRun<'_>, started: &Waitin
     };
     asks_no_more
         && other.elements > 0
-        && (other.run.band, own.members, taken.members) == (started.run.band, 1, 1)
+        && (other.position.0, own.members, taken.members) == (started.position.0, 1, 1)
         && own.time <= taken.time
         && pool.pinned_run != Some(started.id)
 }

@@ -311,7 +311,6 @@ fn pool_table(pool: &PoolView) -> String {
         ("order", Some(pool.order.clone())),
         ("backfill", Some(pool.backfill.clone())),
         ("preemption", Some(preemption(pool))),
-        ("guarantees", pool.tidegate["guarantees"].as_str().map(str::to_owned)),
         ("yield after", pool.tidegate["yield_after"].as_f64().map(span)),
         ("short first", pool.tidegate["short_first"].as_bool().map(on_or_off)),
         ("defragment", pool.tidegate["defragment"].as_bool().map(on_or_off)),

@@ -237,16 +237,10 @@ impl SlurmJob {
             RunState::Failed if self.has_ended_as(&End::Signaled { signal: 9, out_of_memory: true }) => {
                 OUT_OF_MEMORY
             }
+            RunState::Failed if self.progress.exit_code.is_none() && self.was_stopped() => PREEMPTED,
             RunState::Failed if self.progress.exit_code.is_none() && self.starts_once().unwrap_or(false) => {
                 let lacks_reason = |end: fn(String) -> End| !self.has_ended_as(&end(String::new()));
-                if self
-                    .progress
-                    .result
-                    .as_ref()
-                    .is_some_and(|result| result.starts_with(&End::Stopped.to_string()))
-                {
-                    PREEMPTED
-                } else if lacks_reason(|reason| End::CannotStart { reason })
+                if lacks_reason(|reason| End::CannotStart { reason })
                     && lacks_reason(|reason| End::Stalled { reason })
                 {
                     NODE_FAIL
@@ -423,6 +417,11 @@ impl SlurmJob {
 
     fn find_variable(&self, name: &str) -> Result<Option<&str>, ClientError> {
         Ok(self.details()?.job["environment_variables"][name].as_str())
+    }
+
+    /// Returns whether the last attempt was stopped, and did not end by itself.
+    fn was_stopped(&self) -> bool {
+        self.progress.result.as_ref().is_some_and(|result| result.starts_with(&End::Stopped.to_string()))
     }
 
     /// Returns whether the job has `--no-requeue`.

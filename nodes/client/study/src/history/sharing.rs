@@ -26,7 +26,6 @@ pub(super) fn read_options(pool: &PoolView) -> Result<PoolOptions, PlanError> {
         "yield_after",
         "defragment",
         "short_first",
-        "guarantees",
     ]
     .into_iter();
     let mut given: Map<String, Value> =

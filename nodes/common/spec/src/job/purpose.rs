@@ -58,14 +58,13 @@ impl CommandJob {
         }
     }
 
-    /// Returns whether the run counts towards a quota of sessions.
+    /// Returns whether the run counts towards a quota of sessions. A declared purpose can make a run count, but exempts
+    /// none.
     pub fn is_session(&self) -> bool {
         match self.program {
-            JobProgram::ShellAllocation => true,
-            JobProgram::Executor => false,
-            JobProgram::Own | JobProgram::Session { .. } | JobProgram::Deployment => {
-                self.resolve_purpose() == RunPurpose::Interactive
-            }
+            JobProgram::ShellAllocation | JobProgram::Session { .. } => true,
+            JobProgram::Executor | JobProgram::Deployment => false,
+            JobProgram::Own => self.purpose == Some(RunPurpose::Interactive) || serves_people(self),
         }
     }
 
@@ -87,14 +86,16 @@ impl CommandJob {
     }
 }
 
-fn infer_purpose(job: &CommandJob) -> RunPurpose {
+/// Returns whether a job has an interactive service, or a command that waits for people.
+fn serves_people(job: &CommandJob) -> bool {
     let mut services = job.services.iter().flatten().filter_map(|(_, service)| service.kind);
+    services.any(|kind| kind != ServiceKind::TensorBoard) || waits_for_people(&job.command)
+}
+
+fn infer_purpose(job: &CommandJob) -> RunPurpose {
     if job.tags.contains_key(ENDPOINT_TAG) || job.program == JobProgram::Deployment {
         RunPurpose::Endpoint
-    } else if matches!(job.program, JobProgram::Session { .. } | JobProgram::Executor)
-        || services.any(|kind| kind != ServiceKind::TensorBoard)
-        || waits_for_people(&job.command)
-    {
+    } else if matches!(job.program, JobProgram::Session { .. } | JobProgram::Executor) || serves_people(job) {
         RunPurpose::Interactive
     } else {
         RunPurpose::Batch
@@ -165,6 +166,17 @@ mod tests {
             !is_session("exec launcher ranks slurm hold")
                 && !is_session(r#"exec sh "$AZURE_ML_INPUT_start" serve 1f"#)
         );
+    }
+
+    #[test]
+    fn a_declared_purpose_exempts_no_session_from_its_quota() {
+        let is_session = |command: &str, purpose: &str| {
+            CommandJob::from_json(&json!({"command": command, "properties": {PURPOSE: purpose}}))
+                .unwrap()
+                .is_session()
+        };
+        assert!(is_session("jupyter lab", "batch") && is_session("sleep infinity", "endpoint"));
+        assert!(is_session("python train.py", "interactive") && !is_session("python train.py", "batch"));
     }
 
     #[test]

@@ -99,7 +99,6 @@ const POOL: MapSchema = MapSchema {
         "yield_after",
         "defragment",
         "short_first",
-        "guarantees",
         "defaults",
         "limits",
         "classes",

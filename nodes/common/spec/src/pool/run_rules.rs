@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use tidegate_types::policy::PoolOptions;
-use tidegate_types::run_rules::{RunRules, RunValues};
+use tidegate_types::run_rules::{PreemptionAction, RunRules, RunValues};
 use tidegate_types::time::Millis;
 
 use crate::diagnostics::error::SpecError;
@@ -36,20 +36,25 @@ const DEFAULTS: MapSchema = MapSchema {
         "memory_per_gpu",
         "on_idle_gpus",
         "memory_per_cpu",
+        "grace_period",
+        "on_preemption",
     ],
     read_only: &[],
 };
 const CLASS: MapSchema = MapSchema { known: &["defaults", "limits", "teams", "users"], read_only: &[] };
 
 pub(super) fn read_defaults(field: &Field<'_>) -> Result<RunValues, SpecError> {
-    read_values(field, &DEFAULTS)
+    let (mut defaults, fields) = (read_values(field, &DEFAULTS)?, field.read_map(&DEFAULTS)?);
+    let actions = [PreemptionAction::Requeue, PreemptionAction::Fail].map(|action| (action.name(), action));
+    defaults.on_preemption =
+        fields.read("on_preemption", |field| field.parse_choice(&actions, str::to_lowercase))?;
+    Ok(defaults)
 }
 
 pub(super) fn read_limits(field: &Field<'_>) -> Result<RunValues, SpecError> {
     let (mut limits, fields) = (read_values(field, &LIMITS)?, field.read_map(&LIMITS)?);
     limits.gpus = fields.read("gpus", |field| field.count(0))?;
     limits.nodes = fields.read("nodes", |field| field.count(1))?;
-    limits.grace = fields.read("grace_period", |field| field.duration(0))?.map(Millis::seconds);
     Ok(limits)
 }
 
@@ -63,6 +68,7 @@ fn read_values(field: &Field<'_>, schema: &'static MapSchema) -> Result<RunValue
     values.cpus_per_gpu = fields.read("cpus_per_gpu", parse_vcpu)?;
     values.memory_mib_per_gpu = fields.read("memory_per_gpu", parse_memory)?.map(|size| size.mib());
     values.memory_mib_per_cpu = fields.read("memory_per_cpu", parse_memory)?.map(|size| size.mib());
+    values.grace = fields.read("grace_period", |field| field.duration(0))?.map(Millis::seconds);
     values.on_idle_gpus =
         fields.read("on_idle_gpus", StallRuleSpec::read_keys)?.map(StallRuleSpec::for_idle_gpus);
     Ok(values)

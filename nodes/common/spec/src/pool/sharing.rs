@@ -1,9 +1,7 @@
 //! Tidegate's own pool settings: the pool's provider, its team, and how runs share its nodes.
 
 use indexmap::IndexMap;
-use tidegate_types::policy::{
-    Backfill, GuaranteeBasis, PoolOptions, PoolPolicy, Preemption, SlurmPoolOptions,
-};
+use tidegate_types::policy::{Backfill, PoolOptions, PoolPolicy, Preemption, SlurmPoolOptions};
 use tidegate_types::settings::QueueOrder;
 use tidegate_types::stall::StallRules;
 use tidegate_types::time::Millis;
@@ -18,7 +16,7 @@ use crate::keys::DeclaredKeys;
 use crate::reader::fields::Field;
 
 /// The keys of a pool's `tidegate` map that are not provider settings.
-pub const POOL_SETTINGS: [&str; 30] = [
+pub const POOL_SETTINGS: [&str; 29] = [
     "provider",
     "team",
     "order",
@@ -45,7 +43,6 @@ pub const POOL_SETTINGS: [&str; 30] = [
     "defragment",
     "personal_bookings",
     "short_first",
-    "guarantees",
     "foreign_gpus",
     "isolate_gpus",
     "gpu_variable",
@@ -64,8 +61,6 @@ const BACKFILLS: [(&str, Backfill); 4] = [
     ("predicted", Backfill::Predicted),
     ("none", Backfill::None),
 ];
-const GUARANTEES: [(&str, GuaranteeBasis); 2] =
-    [("amounts", GuaranteeBasis::Amounts), ("devices", GuaranteeBasis::Devices)];
 /// The values of `foreign_gpus`, each with whether it excludes such GPUs.
 const FOREIGN_GPUS: [(&str, bool); 2] = [("last", false), ("exclude", true)];
 const PREEMPTIONS: [(&str, Preemption); 3] =
@@ -118,9 +113,6 @@ impl PoolSharing {
                 "fallback_after" => sharing.options.fallback_after = Millis::seconds(value.duration(0)?),
                 "yield_after" => sharing.options.yield_after = Some(Millis::seconds(value.duration(1)?)),
                 "short_first" => sharing.options.short_first = value.boolean()?,
-                "guarantees" => {
-                    sharing.options.guarantees = value.parse_choice(&GUARANTEES, str::to_lowercase)?
-                }
                 "defragment" => sharing.options.defragments = value.boolean()?,
                 "personal_bookings" => {
                     sharing.options.personal_bookings = Some(read_personal_limits(&value)?)

@@ -12,7 +12,7 @@ use tidegate_scheduler::job::JobSettings;
 use tidegate_scheduler::message::{End, Phase, Progress};
 use tidegate_scheduler::policy::Topology;
 use tidegate_scheduler::resources::{Need, Resources};
-use tidegate_scheduler::run_rules::RunRules;
+use tidegate_scheduler::run_rules::{PreemptionAction, RunRules};
 use tidegate_scheduler::state::pools::plain_share;
 use tidegate_scheduler::state::runs::Run;
 use tidegate_scheduler::time::{Millis, WallMicros};
@@ -173,6 +173,12 @@ impl LiveRun {
                     "{}; --no-requeue forbids a second start",
                     tidegate_spec::hide_passwords(&end.to_string())
                 )
+            }
+            End::Stopped
+                if self.rules.defaults.on_preemption == Some(PreemptionAction::Fail)
+                    && self.state == RunState::Failed =>
+            {
+                format!("{end}; its pool does not start it again after a preemption (`on_preemption`)")
             }
             End::TimedOut if let Some(rule) = self.describe_time_rule() => format!("{end}: {rule}"),
             _ => tidegate_spec::hide_passwords(&end.to_string()).into_owned(),

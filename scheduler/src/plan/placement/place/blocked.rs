@@ -27,9 +27,6 @@ const TRUSTED_WAIT: RangeInclusive<Millis> = Millis::seconds(24 * 3600)..=Millis
 /// The wait after which the first run's reservation rests on stated times, if those give it a start.
 const MAX_PREDICTED_WAIT: Millis = Millis::seconds(48 * 3600);
 
-/// A reservation that begins within this time is not lost to a change of shares.
-const IMMINENT: Millis = Millis::seconds(900);
-
 impl<'q> PoolPlacement<'_, 'q> {
     /// Records a run that does not fit, and reserves resources for it if the backfill policy allows. Returns whether the
     /// next run of its group may get a reservation, as with conservative backfill or if a claim already covers this run.
@@ -99,33 +96,22 @@ impl<'q> PoolPlacement<'_, 'q> {
             .any(|booking| self.input.state.is_booking_holder(run, &booking.stored.booking))
     }
 
-    /// Lets the first run keep its turn if its reservation is about to begin, and ends a pin that is no longer due.
-    pub(super) fn pin_imminent_run(&self, plan: &mut Plan) {
-        let state = self.input.state;
+    /// Lets the first run keep its turn once its reservation has a start, and ends a pin that is no longer due.
+    pub(super) fn pin_first_run(&self, plan: &mut Plan) {
         if plan.unfinished.contains(&self.id) {
             return;
         }
 
-        let mut imminent = None;
-        if let Some((run, start)) = self.find_run_to_pin(plan) {
-            let due = start.since(IMMINENT);
-            if due <= self.input.now {
-                imminent = Some(run);
-            } else {
-                plan.look_again_at(due);
-            }
-        }
-
         // A more urgent run or an owner goes first anyway, and must not cost the pinned run its turn within its own band.
-        let is_unchanged = imminent == state.pinned_run(self.id);
-        if is_unchanged || (imminent.is_none() && self.is_pinned_run_passed()) {
+        let run = self.find_run_to_pin(plan);
+        if run == self.input.state.pinned_run(self.id) || (run.is_none() && self.is_pinned_run_passed()) {
             return;
         }
-        plan.commands.push(PlanCommand::Pin { pool: self.id, run: imminent });
+        plan.commands.push(PlanCommand::Pin { pool: self.id, run });
     }
 
-    /// Returns the run with the first reservation and its start, if a change of shares could cost it that start.
-    fn find_run_to_pin(&self, plan: &Plan) -> Option<(RunId, Millis)> {
+    /// Returns the run with the first reservation, if a change of shares could cost it its start.
+    fn find_run_to_pin(&self, plan: &Plan) -> Option<RunId> {
         let state = self.input.state;
         if self.pool.settings.order == QueueOrder::Strict {
             return None;
@@ -146,10 +132,10 @@ impl<'q> PoolPlacement<'_, 'q> {
             return None;
         }
 
-        let is_known_start = |kept: &&ReservedNodes| {
+        let is_known_start = |kept: &ReservedNodes| {
             kept.run == first.run && kept.from != Millis::NEVER && !kept.nodes.is_empty()
         };
-        plan.kept.iter().rfind(is_known_start).map(|kept| (kept.run, kept.from))
+        plan.kept.iter().any(is_known_start).then_some(first.run)
     }
 
     /// Returns whether the pinned run still waits, and an owner or a run of a higher band has a reservation.
@@ -159,9 +145,12 @@ impl<'q> PoolPlacement<'_, 'q> {
         let Some(pinned) = state.run(id).filter(|run| run.pool == self.id && run.startable() > 0) else {
             return false;
         };
+        let find_standing = |id, run| Rank::of(id, run, &self.pool.settings).standing();
         self.timeline.reservations().iter().any(|other| {
             (other.is_owner && other.run != id)
-                || state.run(other.run).is_some_and(|other| other.band > pinned.band)
+                || state
+                    .run(other.run)
+                    .is_some_and(|run| find_standing(other.run, run) < find_standing(id, pinned))
         })
     }
 

@@ -1,5 +1,4 @@
-//! Decides from which runs an owner takes back the CPUs and memory that belong to its GPUs, in a pool that guarantees
-//! devices.
+//! Decides from which runs an owner takes back the CPUs and memory that belong to its GPUs.
 
 use super::Challenger;
 use crate::mutants::{self, Mutant};
@@ -14,7 +13,6 @@ impl Challenger<'_> {
     pub(super) fn reclaims_share_from(&self, unit: &StopUnit<'_>) -> bool {
         self.is_owner
             && !mutants::is(Mutant::LeaveCpusToGuests)
-            && self.view.input.state.guarantees_devices(self.view.id)
             && self.is_of_other_team(unit.id)
             && unit.list_attempts().any(|member| self.reclaims_share_beside(member))
     }
@@ -22,16 +20,15 @@ impl Challenger<'_> {
     /// Returns whether the challenger needs more than the share of its GPUs on some node. Any owner could preempt it there,
     /// so it must not leave a team below its guarantee, or the two would stop each other in turn.
     pub(super) fn exceeds_share(&self) -> bool {
-        let PoolInPass { input, id, pool, .. } = self.view;
+        let pool = self.view.pool;
         let exceeds_on = |size: &Resources| {
             let each = self.demand.need.on(size);
             each.gpu_milli > 0 && size.fits(&each) && !is_within_device_share(&each, size)
         };
-        input.state.guarantees_devices(id)
-            && match &pool.sizes {
-                Some(sizes) => sizes.keys().any(exceeds_on),
-                None => exceeds_on(pool.capacity()),
-            }
+        match &pool.sizes {
+            Some(sizes) => sizes.keys().any(exceeds_on),
+            None => exceeds_on(pool.capacity()),
+        }
     }
 
     fn reclaims_share_beside(&self, other: &Attempt) -> bool {

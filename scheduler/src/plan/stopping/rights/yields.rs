@@ -6,7 +6,6 @@ use crate::command::QueueOrder;
 use crate::mutants::{self, Mutant};
 use crate::plan::placement::timeline::PoolInPass;
 use crate::plan::stopping::victims::StopUnit;
-use crate::policy::Band;
 use crate::time::Millis;
 
 /// A yield may leave as much idle as the yielding run would use in this time.
@@ -76,10 +75,11 @@ impl Challenger<'_> {
     /// Between teams or people, the challenger's share must not end up larger than the other's is now, so splitting
     /// work into short runs gains no share.
     fn may_take_turn_from(&self, unit: &StopUnit<'_>) -> bool {
-        if unit.run.band > self.run.band {
+        let pool = &self.view.pool.settings;
+        if unit.run.queue_band(pool) > self.run.queue_band(pool) {
             return false;
         }
-        if Band::of(unit.run.priority) < find_challenging_band(self.run) {
+        if unit.run.own_band() < find_challenging_band(self.run) {
             return true;
         }
         if mutants::is(Mutant::YieldBeyondShare) {

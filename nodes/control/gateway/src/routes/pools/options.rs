@@ -7,7 +7,7 @@ use crate::routes::runs::defaults::format_memory;
 use serde_json::{Map, Value};
 use tidegate_scheduler::command::ClientCommand;
 use tidegate_scheduler::partition::{AllowedNames, MemberRules, PoolPartition};
-use tidegate_scheduler::policy::{GuaranteeBasis, PoolOptions};
+use tidegate_scheduler::policy::PoolOptions;
 use tidegate_scheduler::run_rules::{RunRules, RunValues};
 use tidegate_spec::{PoolSpec, compress_host_list};
 
@@ -50,7 +50,6 @@ pub(super) fn add_to_settings(mut settings: Value, options: &PoolOptions) -> Val
         ("default_class", options.default_class.as_deref().map(Value::from)),
         ("default_partition", options.default_partition.as_deref().map(Value::from)),
         ("short_first", options.short_first.then_some(true.into())),
-        ("guarantees", (options.guarantees == GuaranteeBasis::Devices).then(|| "devices".into())),
         ("defragment", options.defragments.then_some(true.into())),
         ("foreign_gpus", options.gpus.excludes_foreign.then(|| "exclude".into())),
         ("isolate_gpus", options.gpus.is_isolated.then_some(true.into())),
@@ -141,6 +140,7 @@ fn format_values(values: &RunValues) -> Value {
         ("gpus", values.gpus.map(Value::from)),
         ("nodes", values.nodes.map(Value::from)),
         ("grace_period", values.grace.map(|time| Value::from(time.0 / 1000))),
+        ("on_preemption", values.on_preemption.map(|action| action.name().into())),
     ];
     all.into_iter().filter_map(|(key, value)| Some((key, value?))).collect()
 }

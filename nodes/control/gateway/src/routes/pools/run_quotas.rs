@@ -33,7 +33,7 @@ pub(crate) async fn list(app: web::Data<App>, scope: web::Query<WorkspacesQuery>
 /// Returns the quotas of the workspace `only`, or of all workspaces.
 pub(crate) async fn load_views(app: &App, only: Option<String>) -> ApiResult<Vec<RunQuotaView>> {
     let (state, now) = app.read(fork_with_time).await?;
-    let mut accounts = state.run_quota().list_accounts(now);
+    let mut accounts = state.list_occupied_accounts(now);
     // Exclude the accounts of the region `machines`, which `GET /quotas` lists.
     accounts.retain(|account| {
         (account.allowance.is_some() || account.limit.is_some() || account.spending.is_some())
@@ -64,7 +64,7 @@ pub(crate) async fn put(
     let (state, now) = app.read(fork_with_time).await?;
     let response = run_blocking(move || {
         state.normalize_key(&mut change.key);
-        let accounts = state.run_quota().list_accounts(now);
+        let accounts = state.list_occupied_accounts(now);
         warnings.extend(warnings::list_warnings(&state, &change, &accounts));
         let account = accounts.iter().find(|account| account.key == change.key);
         ApiResult::Ok(RunQuotaView { warnings, ..account.map_or_else(|| view_unused(&change.key), view) })

@@ -58,7 +58,7 @@ pub(crate) async fn list(app: web::Data<App>, query: web::Query<ShareQuery>) -> 
                 .filter(|(_, pool)| Some(pool.workspace) == workspace && !pool.is_pruned)
                 .collect(),
         };
-        let accounts = state.run_quota().list_accounts(now);
+        let accounts = state.list_occupied_accounts(now);
         let views = pools.into_iter().map(|pool| view(&app, &fork, pool, &usable, &accounts));
         Ok::<Vec<_>, Refusal>(views.collect())
     });
