@@ -236,6 +236,7 @@ class PoolView(TypedDict):
     tidegate: NotRequired[Any]
     tier: str
     vcpu: int
+    warnings: NotRequired[list[str]]
     workspace: str
 
 

@@ -39,8 +39,8 @@ impl ConvertArgs {
                     .to_owned(),
             ));
         }
-        converted.check().context("these files give no policy that a server would accept")?;
-        let SlurmPolicy { keys, machines, losses } = converted;
+        converted.check().context("these files give no policy that can be applied")?;
+        let SlurmPolicy { keys, machines, losses, .. } = converted;
         losses.iter().for_each(note);
         if keys["pools"].is_null() {
             note(

@@ -88,6 +88,9 @@ pub struct PoolView {
     /// The price, image and spending of the pool. Present only for a pool of rented VMs.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub rental: Option<crate::provider::RentalView>,
+    /// The rules that name a machine, team or user that does not exist. Present only in the answer to a `PUT`.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub warnings: Vec<String>,
     /// Settings for the pool's provider, as they were given, the rules `on_stall` and `on_idle_gpus`, `fallback_after`,
     /// `defaults`, `limits`, `classes`, `yield_after`, `defragment`, `foreign_gpus`, `isolate_gpus` and `gpu_variable`.
     /// Durations are in seconds.

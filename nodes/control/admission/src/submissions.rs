@@ -273,7 +273,7 @@ impl<'a> Submissions<'a> {
             Box::pin(admission.check_sealed_values(self.user, &submit.workspace, &pinned)).await?;
         }
         if let Some((state, _)) = load_limits(controller, &self.lookups.limits).await? {
-            choose_partitions(&state, self.user, &mut submit);
+            warnings.extend(choose_partitions(&state, self.user, &mut submit));
         }
         if submit.pool.is_none()
             && submit.scheduling.serverless.is_none()

@@ -125,7 +125,7 @@ impl PoolApplyArgs {
 
 /// Prints what the server has noticed about a pool that was just applied.
 pub(crate) fn print_warnings(pool: &PoolView) {
-    for warning in pool.rental.iter().flat_map(|rental| &rental.warnings) {
+    for warning in pool.rental.iter().flat_map(|rental| &rental.warnings).chain(&pool.warnings) {
         note(format_args!("warning: pool {}: {warning}", pool.name));
     }
 }

@@ -112,3 +112,19 @@ fn two_spellings_of_a_pool_are_refused() {
         assert_refused(&home.run(&format!("apply {files}")), "it is defined twice, also as");
     }
 }
+
+#[test]
+fn apply_warns_of_a_partition_whose_team_is_renamed() {
+    let home = StoryHome::new();
+    let _up = home.up("");
+    let policy = POLICY
+        .replace("classes: {debug: {}}", "classes: {debug: {}}, partitions: {own: {allow_teams: [nlp]}}");
+    home.write("policy.yml", &policy);
+    let output = home.run("apply policy.yml");
+    assert!(output.code == 0 && !output.err.contains("allow_teams"), "{output:?}");
+
+    home.write("policy.yml", &policy.replace("nlp: {members", "language: {members"));
+    let output = home.run("apply policy.yml --prune");
+    assert!(output.err.contains("`allow_teams` of partition own has nlp, which is no team"), "{output:?}");
+    assert!(output.err.contains("`allow_teams` of partition own in pool lab still names it"), "{output:?}");
+}

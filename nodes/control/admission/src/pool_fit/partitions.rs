@@ -23,7 +23,9 @@ fn find_owning_pool(state: &State, workspace: &str, preferred: Option<PoolId>, n
 
 /// Sends a job to the first pool in which one of its partitions admits it, and leaves it the partitions of that pool. A
 /// `compute` that is no pool may name partitions instead.
-pub(crate) fn choose_partitions(state: &State, user: &str, submit: &mut Submit) {
+///
+/// Returns a warning if that leaves out a pool which would admit the job too.
+pub(crate) fn choose_partitions(state: &State, user: &str, submit: &mut Submit) -> Option<String> {
     let workspace = submit.workspace.clone();
     if let Some(list) = submit.pool.clone()
         && submit.settings.list_named_partitions().is_empty()
@@ -35,7 +37,7 @@ pub(crate) fn choose_partitions(state: &State, user: &str, submit: &mut Submit) 
     }
     let named = submit.settings.list_named_partitions().to_vec();
     if named.is_empty() || submit.scheduling.serverless.is_some() {
-        return;
+        return None;
     }
 
     let target = target_pool(state, &workspace, submit.pool.as_deref()).map(|(id, _)| id);
@@ -50,17 +52,26 @@ pub(crate) fn choose_partitions(state: &State, user: &str, submit: &mut Submit) 
             candidates.push(PoolCandidate { id, partitions: Vec::new() });
         } else {
             // The core refuses the name, and lists those that exist.
-            return submit.settings.reset_partitions(&[name]);
+            submit.settings.reset_partitions(&[name]);
+            return None;
         }
     }
     if submit.pool.is_some() {
         candidates.retain(|candidate| Some(candidate.id) == target);
     }
 
-    let admitting = candidates.iter().find(|candidate| admits(state, user, candidate, submit));
-    let Some(chosen) = admitting.or(candidates.first()) else { return };
+    let admitting =
+        Vec::from_iter(candidates.iter().filter(|candidate| admits(state, user, candidate, submit)));
+    let chosen = admitting.first().copied().or(candidates.first())?;
     submit.pool = state.pool(chosen.id).map(|pool| pool.settings.name.clone());
     submit.settings.reset_partitions(&chosen.partitions);
+
+    let other = &state.pool(admitting.get(1)?.id)?.settings.name;
+    Some(format!(
+        "it waits only in pool {}, and not in pool {other}, because a run chooses among the partitions of one pool; an \
+         operator can put all machines into one",
+        submit.pool.as_deref()?
+    ))
 }
 
 fn admits(state: &State, user: &str, candidate: &PoolCandidate, submit: &Submit) -> bool {

@@ -19,6 +19,7 @@ pub(crate) mod run_quotas;
 pub(crate) mod shares;
 pub(crate) mod sizes;
 mod stall_rules;
+mod unknown_names;
 
 use super::parameters::WorkspaceQuery;
 use crate::app::App;
@@ -145,6 +146,10 @@ async fn apply(
     if let Some(rental) = &mut applied.rental {
         rental.warnings = warnings;
     }
+
+    let state = app.read(|core| core.state().fork()).await?;
+    let found = state.workspace(&applied.workspace).and_then(|id| state.find_pool(id, &applied.name));
+    applied.warnings = found.map(|(id, _)| unknown_names::list_warnings(&state, id)).unwrap_or_default();
     Ok(HttpResponse::Ok().json(applied))
 }
 
@@ -462,6 +467,7 @@ fn view_settings(state: &State, id: PoolId, pool: &Pool) -> PoolView {
             .map_or(if has_machines { "static" } else { "local" }, |_| &settings.region)
             .to_owned(),
         rental: rented.map(|rented| rented_pools::view(state, settings, rented)),
+        warnings: Vec::new(),
         name: settings.name.clone(),
         is_default: state.default_pool(pool.workspace).is_some_and(|(default, _)| default == id),
         workspace: settings.workspace.clone(),

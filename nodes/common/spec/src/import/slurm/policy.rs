@@ -9,6 +9,7 @@ mod job_limits;
 mod losses;
 mod machines;
 mod partitions;
+mod preemption_terms;
 mod priorities;
 mod quotas;
 mod reading;
@@ -38,15 +39,22 @@ pub struct SlurmPolicy {
     pub machines: Vec<String>,
     /// The lines of a list of what was dropped or only approximated, under a heading for each kind of consequence.
     pub losses: Vec<String>,
+    /// The partitions or QOS whose jobs Slurm suspends.
+    suspended: BTreeSet<String>,
 }
 
-/// The reason why a server would refuse a converted policy.
+/// The reason why a converted policy cannot be applied.
 #[derive(Debug, thiserror::Error)]
 pub enum SlurmPolicyError {
     #[error(transparent)]
     Invalid(#[from] SpecError),
     #[error(transparent)]
     Refused(#[from] Refusal),
+    #[error(
+        "Slurm suspends the preempted jobs of {0}, which Tidegate cannot do; in your copy of the files, replace SUSPEND in \
+         `PreemptMode` by REQUEUE (their scripts start again), CANCEL (they end) or OFF (they are not preempted)"
+    )]
+    Suspends(String),
 }
 
 impl SlurmPolicy {
@@ -71,20 +79,31 @@ impl SlurmPolicy {
     pub fn from_texts(texts: &[(&str, &str)]) -> SlurmPolicy {
         let site = SiteFiles::read(texts);
         let classes = SiteClasses::collect(&site);
-        let mut policy =
-            SlurmPolicy { keys: json!({"type": "policy"}), machines: Vec::new(), losses: Vec::new() };
+        let mut policy = SlurmPolicy {
+            keys: json!({"type": "policy"}),
+            machines: Vec::new(),
+            losses: Vec::new(),
+            suspended: BTreeSet::new(),
+        };
         accounts::convert(&site, &mut policy);
         partitions::convert(&site, &classes, &mut policy);
         quotas::convert(&site, &classes, &mut policy);
         policy.losses = losses::list_losses(&site);
+        policy.suspended = site.suspended.take();
         policy
     }
 
     /// Checks the policy as `tidegate apply` does.
     ///
     /// # Errors
-    /// The cluster is beyond a limit of Tidegate, or has a value that no policy can have.
+    /// The cluster is beyond a limit of Tidegate, has a value that no policy can have, or suspends jobs. Each
+    /// substitute for that loses work or repeats it, so the operator has to choose.
     pub fn check(&self) -> Result<(), SlurmPolicyError> {
+        if !self.suspended.is_empty() {
+            return Err(SlurmPolicyError::Suspends(
+                Vec::from_iter(self.suspended.iter().cloned()).join(", "),
+            ));
+        }
         crate::policy::read_policy(&SourceText::new("the policy", self.keys.to_string()))?;
         for (name, pool) in self.keys["pools"].as_object().into_iter().flatten() {
             let file = json!({"type": "amlcompute", "name": name, "tidegate": pool["tidegate"]});

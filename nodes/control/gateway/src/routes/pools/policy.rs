@@ -11,6 +11,8 @@ mod owners;
 mod rehearsal;
 mod report;
 
+pub(super) use outcomes::list_machines;
+
 use super::bookings::{BookingZoneQuery, apply_now};
 use super::run_quotas::fork_with_time;
 use crate::app::{App, run_blocking};

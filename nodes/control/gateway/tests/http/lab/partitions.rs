@@ -17,7 +17,8 @@ fn put_pool(server: &TestGateway, name: &str, mut keys: Value) -> Value {
 fn partitions_and_rules_of_teams_round_trip_and_are_validated() {
     let server = TestGateway::start();
     let own = json!({
-        "machines": "gpu[1-2]", "priority": 75, "limits": {"time": 60}, "class_limits": {"long": {"time": 600}},
+        "machines": "gpu[1-2]", "priority": 75, "limits": {"time": 60},
+        "defaults": {"grace_period": 120, "on_preemption": "fail"}, "class_limits": {"long": {"time": 600}},
         "allow_teams": ["nlp"], "allow_users": [], "allow_classes": ["long"],
     });
     let rules = json!({"default_class": "long", "users": {"ann": {"allow_partitions": ["own"], "limits": {"gpus": 1}}}});
@@ -26,6 +27,13 @@ fn partitions_and_rules_of_teams_round_trip_and_are_validated() {
     let made = put_pool(&server, "lab", keys);
     let view: tidegate_api::PoolView = serde_json::from_value(made.clone()).unwrap();
     assert_eq!(server.put("/pools/lab", &view.file()).json(), made);
+    assert_eq!(
+        view.warnings,
+        [
+            "`allow_teams` of partition own has nlp, which is no team",
+            "`team_rules` has nlp, which is no team"
+        ]
+    );
 
     let wrong = json!({"type": "amlcompute", "tidegate": {"provider": "static", "default_partition": "new"}});
     let refused = server.put("/pools/lab", &wrong);
@@ -54,6 +62,9 @@ fn a_job_goes_to_the_pool_of_the_first_partition_that_admits_it() {
     );
     assert_eq!(place("by-name", json!({"compute": "std.q"})), json!(["second", "std.q", null]));
     assert_eq!(server.get("/runs/slow/job").json()["job"]["tidegate"], json!({"partitions": ["std.q"]}));
+
+    let (_, text) = submit(&server, &ann, "either", json!({"command": "true", "tidegate": both}));
+    assert!(text.contains("it waits only in pool first, and not in pool second"), "{text}");
 
     let both = json!({"command": "true", "compute": "short", "tidegate": {"partitions": ["std.q"]}});
     assert_eq!(submit(&server, &ann, "both", both).0 / 100, 4);

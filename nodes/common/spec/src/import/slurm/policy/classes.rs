@@ -16,7 +16,7 @@ pub(super) const UNKNOWN_QOS: &str =
 /// The flags of a QOS that are carried over, or that state what Tidegate does anyway.
 const KNOWN_FLAGS: [&str; 3] = ["denyonlimit", "overpartqos", "partitiontimelimit"];
 
-/// The classes that every pool gets.
+/// The classes of the pool.
 pub(super) struct SiteClasses<'a> {
     site: &'a SiteFiles,
     pub(super) names: BTreeSet<String>,

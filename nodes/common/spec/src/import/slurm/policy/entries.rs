@@ -141,6 +141,8 @@ pub(super) struct SiteFiles {
     pub(super) groups: BTreeMap<String, BTreeSet<String>>,
     /// The consequences of settings that the files lack.
     pub(super) notes: RefCell<BTreeSet<(Consequence, &'static str)>>,
+    /// The partitions or QOS whose jobs are suspended when they are preempted.
+    pub(super) suspended: RefCell<BTreeSet<String>>,
 }
 
 impl SiteFiles {

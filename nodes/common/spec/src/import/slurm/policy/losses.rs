@@ -102,11 +102,7 @@ const CONSEQUENCES: [(&str, Consequence, &str); 24] = [
         Consequence::Preemption,
         "a job that is preempted or loses its machine starts again, unless it has --no-requeue",
     ),
-    (
-        "gracetime",
-        Consequence::Preemption,
-        "a preempted job has 30 seconds to end, unless it sets a grace period",
-    ),
+    ("gracetime", Consequence::Preemption, "a preempted job has only the time of KillWait to end"),
     ("preempt*", Consequence::Preemption, "it plays no part in which job is preempted"),
     (
         "priority* tresbilling* usage* share* schedulerparameters",

@@ -1,7 +1,7 @@
-//! Translates partitions into pools and their partitions.
+//! Translates partitions into a pool and its partitions.
 //!
-//! A machine has one pool, so partitions that overlap are in the same one. It takes the name of the default partition, or
-//! else of the largest.
+//! A job can name any partitions of its cluster, and a run chooses only within its pool, so a cluster is one pool. It takes
+//! the name of the default partition, or else of the largest.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
@@ -78,16 +78,10 @@ fn group_partitions(site: &SiteFiles) -> Vec<Vec<SitePartition<'_>>> {
     groups
 }
 
-/// Returns a name like that of `partition` which a pool can have, and which none of `pools` has yet.
-fn name_pool(partition: &str, pools: &Value) -> String {
-    let mut name = format!("{:.200}", partition.replace('.', "-"));
-    if name.to_lowercase().starts_with("serverless") {
-        name.insert_str(0, "slurm-");
-    }
-    while pools.as_object().is_some_and(|pools| pools.keys().any(|known| known.eq_ignore_ascii_case(&name))) {
-        name.push_str("-2");
-    }
-    name
+/// Returns a name like that of `partition` which a pool can have.
+fn name_pool(partition: &str) -> String {
+    let name = format!("{:.200}", partition.replace('.', "-"));
+    if name.to_lowercase().starts_with("serverless") { format!("slurm-{name}") } else { name }
 }
 
 pub(super) fn convert(site: &SiteFiles, classes: &SiteClasses<'_>, policy: &mut SlurmPolicy) {
@@ -95,46 +89,75 @@ pub(super) fn convert(site: &SiteFiles, classes: &SiteClasses<'_>, policy: &mut 
         set.accept(&["nodeset", "nodes", "feature"]);
     }
 
-    let declared = BTreeSet::from_iter(site.list("nodename").flat_map(|node| node.take_hosts("nodename")));
-    let mut pools_of_machines = BTreeMap::new();
-    for group in group_partitions(site) {
-        let machines = BTreeSet::from_iter(group.iter().flat_map(|one| one.machines.iter().cloned()));
-        let is_complete = machines.is_subset(&declared) || group.iter().all(|one| !one.has_all);
-        let mut pool = convert_general(site);
-        pool["default_partition"] = json!(group[0].entry.name);
-        for partition in &group {
-            let mut keys = json!({});
-            let is_whole_pool = partition.has_all || (is_complete && partition.machines == machines);
-            if !is_whole_pool {
-                keys["machines"] =
-                    json!(compress_host_list(&Vec::from_iter(partition.machines.iter().cloned())));
-            }
-            if !partition.machines.is_subset(&declared) {
-                partition.entry.remark(
-                    "nodes",
-                    Consequence::Placement,
-                    "some of these machines have no NodeName line, and so no command to join",
-                );
-            }
-            let conversion = PartitionConversion { site, classes, partition: partition.entry };
-            conversion.add_limits(&mut keys);
-            conversion.add_amounts(&mut keys);
-            conversion.add_teams(&mut keys, policy);
-            conversion.add_access(&mut keys);
-            pool["partitions"][&partition.entry.name] = keys;
-        }
-        classes.add_classes(&mut pool);
-        classes.add_team_rules(&mut pool, &group.iter().map(|one| one.entry.name.as_str()).collect());
-        add_priorities(site, classes, &group, &mut pool);
+    let groups = group_partitions(site);
+    let partitions = Vec::from_iter(groups.iter().flatten());
+    let Some(default) = partitions.first().map(|first| &first.entry.name) else {
+        policy.machines = list_commands(site, &BTreeMap::new());
+        return;
+    };
 
-        let name = name_pool(&group[0].entry.name, &policy.keys["pools"]);
-        pools_of_machines.extend(machines.into_iter().map(|machine| (machine, name.clone())));
-        policy.keys["pools"][&name] = json!({"tidegate": pool});
+    let declared = BTreeSet::from_iter(site.list("nodename").flat_map(|node| node.take_hosts("nodename")));
+    let machines = BTreeSet::from_iter(partitions.iter().flat_map(|one| one.machines.iter().cloned()));
+    let is_complete = machines.is_subset(&declared) || partitions.iter().all(|one| !one.has_all);
+    let mut pool = convert_general(site);
+    pool["default_partition"] = json!(default);
+    if groups.iter().filter(|group| !group[0].machines.is_empty()).count() > 1 {
+        separate_queues(site, &mut pool);
     }
-    policy.machines = list_commands(site, &pools_of_machines);
+
+    for partition in &partitions {
+        let mut keys = json!({});
+        let conversion = PartitionConversion { site, classes, partition: partition.entry };
+        conversion.add_limits(&mut keys);
+        conversion.add_amounts(&mut keys);
+        conversion.add_teams(&mut keys, policy);
+        conversion.add_access(&mut keys);
+
+        let is_whole_pool = partition.has_all || (is_complete && partition.machines == machines);
+        if !is_whole_pool {
+            add_machines(partition, &mut keys);
+        }
+        if !partition.machines.is_subset(&declared) {
+            partition.entry.remark(
+                "nodes",
+                Consequence::Placement,
+                "some of these machines have no NodeName line, and so no command to join",
+            );
+        }
+        pool["partitions"][&partition.entry.name] = keys;
+    }
+    classes.add_classes(&mut pool);
+    classes.add_team_rules(&mut pool, &partitions.iter().map(|one| one.entry.name.as_str()).collect());
+    add_priorities(site, classes, &groups, &mut pool);
+
+    let name = name_pool(default);
+    policy.machines =
+        list_commands(site, &machines.into_iter().map(|machine| (machine, name.clone())).collect());
+    policy.keys["pools"][&name] = json!({"tidegate": pool});
 }
 
-/// Returns the settings that all pools have.
+/// Restricts a partition to its machines. One without any is closed, because an empty list stands for the whole pool.
+fn add_machines(partition: &SitePartition<'_>, keys: &mut Value) {
+    if partition.machines.is_empty() {
+        keys["allow_users"] = json!([]);
+        let text = "a partition without machines takes only the jobs of operators, which may use any machine";
+        partition.entry.remark("partitionname", Consequence::Access, text);
+    } else {
+        keys["machines"] = json!(compress_host_list(&Vec::from_iter(partition.machines.iter().cloned())));
+    }
+}
+
+/// Keeps a job that waits in one partition from affecting those that share no machine with it. With one reservation for
+/// the whole pool, their large jobs could starve, and without backfill all their jobs would wait.
+fn separate_queues(site: &SiteFiles, pool: &mut Value) {
+    if pool["backfill"] == "none" {
+        let text = "a job may start early if that delays no earlier one";
+        site.general.remark("schedulertype", Consequence::Order, text);
+    }
+    pool["backfill"] = json!("conservative");
+}
+
+/// Returns the settings that hold in all partitions.
 fn convert_general(site: &SiteFiles) -> Value {
     let general = &site.general;
     let order = if general.take_if("prioritytype", "priority/basic") { "strict" } else { "people" };

@@ -12,6 +12,7 @@ use super::classes::SiteClasses;
 use super::entries::{SiteEntry, SiteFiles};
 use super::losses::Consequence;
 use super::partitions::SitePartition;
+use super::preemption_terms::{add_kill_wait, add_terms, find_mode_source};
 
 const NORMAL: i32 = 50;
 /// The distance between the middles of two bands.
@@ -44,11 +45,12 @@ fn take_tier(partition: &SiteEntry) -> u64 {
     partition.take_number("prioritytier").or_else(|| partition.take_number("priority")).unwrap_or(1)
 }
 
-/// Sets the preemption of a pool, and the priorities of its classes and partitions. The first partition names the pool.
+/// Sets the preemption of a pool, and the priorities of its classes and partitions. `groups` has the partitions that
+/// overlap. There are only three bands, so each group ranks its own tiers.
 pub(super) fn add_priorities(
     site: &SiteFiles,
     classes: &SiteClasses<'_>,
-    partitions: &[SitePartition<'_>],
+    groups: &[Vec<SitePartition<'_>>],
     pool: &mut Value,
 ) {
     let basis = if site.general.take_if("preempttype", "preempt/qos") {
@@ -58,23 +60,29 @@ pub(super) fn add_priorities(
     } else {
         PreemptionBasis::None
     };
-    let has_tiers = partitions.iter().any(|one| take_tier(one.entry) != take_tier(partitions[0].entry));
+    let has_tiers =
+        groups.iter().any(|group| group.iter().any(|one| take_tier(one.entry) != take_tier(group[0].entry)));
     let (tier_step, qos_step) = match basis {
         PreemptionBasis::Qos if has_tiers => (INNER_STEP / 2, INNER_STEP / 2),
         PreemptionBasis::None if !has_tiers => (0, BAND_STEP),
         _ => (BAND_STEP, INNER_STEP),
     };
-    let mut tiers = rank_partitions(partitions, tier_step);
+    let partitions = Vec::from_iter(groups.iter().flatten());
+    let mut tiers = Vec::from_iter(groups.iter().flat_map(|group| rank_partitions(group, tier_step)));
     let mut qos = rank_qos(site, classes, basis, qos_step);
 
-    // Slurm ignores the modes of whatever does not decide about preemption.
+    // Slurm ignores the mode and the grace time of whatever it does not preempt.
     for entry in site.list("partitionname").chain(site.list("qos")).chain([&site.general]) {
         entry.accept(&["preemptmode", "preempt"]);
+        entry.take("gracetime", |time| {
+            time.bytes().all(|byte| byte.is_ascii_digit() || b":-".contains(&byte)).then_some(())
+        });
     }
+    add_kill_wait(site, pool);
     if basis == PreemptionBasis::Qos {
         settle_preemption(site, &mut qos, &|_, _| true, &|by, victim| by.has_word("preempt", &victim.name));
     } else if basis == PreemptionBasis::Tier {
-        let meet = |a: usize, b: usize| partitions[a].overlaps(&partitions[b]);
+        let meet = |a: usize, b: usize| partitions[a].overlaps(partitions[b]);
         settle_preemption(site, &mut tiers, &meet, &|by, victim| take_tier(by) > take_tier(victim));
     }
     if basis != PreemptionBasis::None {
@@ -82,14 +90,12 @@ pub(super) fn add_priorities(
         if let Some(minutes) = site.general.take_minutes("preemptexempttime") {
             pool["min_run_time"] = json!(format!("{minutes}m"));
         }
-        let text = "a job that has waited for a day rises by one band of priority, and then preempts and is preempted like that band";
-        site.general.remark("preempttype", Consequence::Preemption, text);
     }
     if has_tiers {
         site.note(
             Consequence::Order,
-            "A job that names several partitions waits and preempts only in the first, where Slurm prefers the highest tier. \
-             Name that one first. All tasks of an array share one partition.",
+            "A job that names several partitions takes the first that can start it, where Slurm prefers the highest tier. \
+             All tasks of an array share one partition.",
         );
     }
 
@@ -99,18 +105,25 @@ pub(super) fn add_priorities(
         if ranked.priority != NORMAL {
             keys["priority"] = json!(ranked.priority);
         }
-        write_protection(keys, ranked, &tiers, basis == PreemptionBasis::Tier);
+        write_protection(site, keys, ranked, &tiers, basis == PreemptionBasis::Tier);
     }
     for ranked in &qos {
         let keys = &mut pool["classes"][&ranked.entry.name];
         keys["defaults"]["priority"] = json!(ranked.priority);
         keys["limits"]["priority"] = json!(ranked.priority);
-        write_protection(keys, ranked, &qos, basis == PreemptionBasis::Qos);
+        write_protection(site, keys, ranked, &qos, basis == PreemptionBasis::Qos);
     }
 }
 
-/// Protects the runs of `ranked` from the higher bands among `all`, or keeps their jobs from protecting themselves.
-fn write_protection(keys: &mut Value, ranked: &RankedEntry<'_>, all: &[RankedEntry<'_>], decides: bool) {
+/// Protects the runs of `ranked` from the higher bands among `all`, or else gives them Slurm's terms of preemption,
+/// and keeps their jobs from protecting themselves.
+fn write_protection(
+    site: &SiteFiles,
+    keys: &mut Value,
+    ranked: &RankedEntry<'_>,
+    all: &[RankedEntry<'_>],
+    decides: bool,
+) {
     if !decides || all.iter().all(|other| other.band() <= ranked.band()) {
         return;
     }
@@ -118,6 +131,7 @@ fn write_protection(keys: &mut Value, ranked: &RankedEntry<'_>, all: &[RankedEnt
         keys["defaults"]["preemptible"] = json!(false);
     } else {
         keys["limits"]["preemptible"] = json!(true);
+        add_terms(site, ranked.entry, keys);
     }
 }
 
@@ -194,20 +208,13 @@ fn settle_preemption(
 ) {
     for at in 0..all.len() {
         let victim = all[at].entry;
-        let has_own_mode =
-            victim.peek("preemptmode").is_some_and(|mode| !mode.eq_ignore_ascii_case("cluster"));
-        let source = if has_own_mode { victim } else { &site.general };
+        let source = find_mode_source(site, victim);
         let rivals = Vec::from_iter((0..all.len()).filter(|other| *other != at && meet(*other, at)));
         if source.has_word("preemptmode", "off")
             || !rivals.iter().any(|other| preempts(all[*other].entry, victim))
         {
             all[at].is_protected = true;
             continue;
-        }
-        if ["cancel", "suspend", "gang", "within"].iter().any(|mode| source.has_word("preemptmode", mode)) {
-            let text =
-                "a preempted job is stopped and queued again; none is cancelled, suspended or time-sliced";
-            source.remark("preemptmode", Consequence::Preemption, text);
         }
 
         for other in rivals {

@@ -35,7 +35,7 @@ fn a_cluster_becomes_a_policy_with_its_limits() {
         ("/pools/main/tidegate/classes/debug/limits", json!({"time": "30m", "priority": 62})),
         ("/pools/main/tidegate/classes/debug/users", json!(["ann"])),
         ("/pools/main/tidegate/classes/scavenger/defaults/priority", json!(25)),
-        ("/pools/cpu/tidegate/partitions/cpu/limits/time", json!("72h")),
+        ("/pools/main/tidegate/partitions/cpu/limits/time", json!("72h")),
         ("/teams/nlp", json!({"members": ["ann"], "closed": true, "default_for": ["ann"]})),
     ] {
         assert_eq!(keys.pointer(pointer), Some(&value), "{pointer}");
@@ -68,7 +68,7 @@ fn no_line_is_dropped_in_silence() {
             let rest = rest.join("\n");
             let mut files = read_example();
             files[at].1 = &rest;
-            let SlurmPolicy { keys, machines, losses } = SlurmPolicy::from_texts(&files);
+            let SlurmPolicy { keys, machines, losses, .. } = SlurmPolicy::from_texts(&files);
             assert!(keys != whole.keys || machines != whole.machines || losses != whole.losses, "{line}");
         }
     }
@@ -187,7 +187,7 @@ fn extreme_values_and_too_many_qos_still_give_a_policy_that_applies() {
                 MaxMemPerCPU=5 AllowQos=q99,a/b AllowAccounts=x/y\nPartitionName=a.b\nPartitionName=A-b MaxTime=0:20\nPartitionName=_x\n";
     let qos = String::from_iter((0..100).map(|number| format!("q{number}|gres/gpu=4294967295\n")));
     let policy = convert(&[("conf", text), ("qos", &format!("Name|GrpTRES\n{qos}"))]);
-    assert_eq!(policy.keys["pools"].as_object().unwrap().len(), 3);
+    assert_eq!(policy.keys["pools"].as_object().unwrap().len(), 1);
     assert!(policy.losses.iter().any(|line| line.contains("more than 64 QOS")), "{:?}", policy.losses);
 }
 
@@ -202,4 +202,66 @@ fn a_setting_can_have_spaces_around_its_equals_sign() {
     assert_keys(&plain, &[("/pools/p/tidegate/partitions/p/allow_teams", json!(["bio"]))]);
     assert_eq!(spaced.keys, plain.keys);
     assert!(plain.losses.iter().any(|line| line.contains("no SelectType")), "{:?}", plain.losses);
+}
+
+#[test]
+fn a_site_is_one_pool_in_which_each_group_of_partitions_keeps_its_tiers_and_its_reservation() {
+    let text = "PreemptType=preempt/partition_prio\nPreemptMode=REQUEUE\nNodeName=old,new\nPartitionName=v100 Nodes=old Default=YES\n\
+                PartitionName=owner Nodes=old PriorityTier=10\nPartitionName=a100 Nodes=new PriorityTier=20\n\
+                PartitionName=boss Nodes=new PriorityTier=30\nPartitionName=empty\n";
+    let policy = convert(&[("conf", text)]);
+    assert_eq!(Vec::from_iter(policy.keys["pools"].as_object().unwrap().keys()), ["v100"]);
+    assert_keys(
+        &policy,
+        &[
+            ("/pools/v100/tidegate/backfill", json!("conservative")),
+            (
+                "/pools/v100/tidegate/partitions/a100",
+                json!({"machines": "new", "limits": {"preemptible": true}}),
+            ),
+            ("/pools/v100/tidegate/partitions/owner", json!({"machines": "old", "priority": 75})),
+            ("/pools/v100/tidegate/partitions/boss/priority", json!(75)),
+            ("/pools/v100/tidegate/partitions/empty/allow_users", json!([])),
+        ],
+    );
+    assert!(policy.machines.iter().all(|line| line.contains(" in pool v100: ")), "{:?}", policy.machines);
+}
+
+#[test]
+fn a_preempted_job_keeps_its_grace_time_and_is_still_cancelled() {
+    let text = "PreemptType=preempt/partition_prio\nPreemptMode=CANCEL\nKillWait=60\nNodeName=a\n\
+                PartitionName=guest Nodes=a Default=YES GraceTime=120\nPartitionName=again Nodes=a PreemptMode=REQUEUE\n\
+                PartitionName=owner Nodes=a PriorityTier=10 GraceTime=5\n";
+    let policy = convert(&[("conf", text)]);
+    assert_keys(
+        &policy,
+        &[
+            ("/pools/guest/tidegate/defaults", json!({"grace_period": "60s"})),
+            (
+                "/pools/guest/tidegate/partitions/guest/defaults",
+                json!({"grace_period": "180s", "on_preemption": "fail"}),
+            ),
+            ("/pools/guest/tidegate/partitions/again", json!({"limits": {"preemptible": true}})),
+            ("/pools/guest/tidegate/partitions/owner", json!({"priority": 75})),
+        ],
+    );
+    assert!(!policy.losses.iter().any(|line| line == "Changes of preemption:"), "{:?}", policy.losses);
+
+    let conf = "PreemptType=preempt/qos\nPreemptMode=REQUEUE\nPartitionName=a Default=YES\n";
+    let qos = "Name|GraceTime|Preempt|PreemptMode\nnormal|00:00:00|low|cluster\nlow|00:05:00||cancel\n";
+    let low = json!({"grace_period": "330s", "on_preemption": "fail", "priority": 25});
+    assert_keys(
+        &convert(&[("conf", conf), ("qos", qos)]),
+        &[("/pools/a/tidegate/classes/low/defaults", low)],
+    );
+}
+
+#[test]
+fn the_operator_chooses_what_replaces_suspension() {
+    let text = "PreemptType=preempt/partition_prio\nPreemptMode=SUSPEND,GANG\nNodeName=a\nPartitionName=guest Nodes=a\n";
+    convert(&[("conf", text)]);
+
+    let with_owner = format!("{text}PartitionName=owner Nodes=a PriorityTier=2\n");
+    let error = SlurmPolicy::from_texts(&[("conf", &with_owner)]).check().unwrap_err().to_string();
+    assert!(error.contains("jobs of guest") && error.contains("REQUEUE"), "{error}");
 }

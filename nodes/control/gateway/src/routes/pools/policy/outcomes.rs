@@ -13,7 +13,7 @@ use tidegate_scheduler::state::pools::Pool;
 use tidegate_scheduler::state::runs::Run;
 
 /// Lists the names of the machines that have joined `pool`.
-pub(super) fn list_machines(state: &State, pool: PoolId) -> BTreeSet<String> {
+pub(in crate::routes::pools) fn list_machines(state: &State, pool: PoolId) -> BTreeSet<String> {
     let mut names = BTreeSet::new();
     for (id, machine) in state.machines().nodes() {
         if !machine.is_revoked && state.node(id).is_some_and(|node| node.pool == pool) {

@@ -5,7 +5,7 @@ use super::objects::{PolicyObject, find_pool};
 use super::rehearsal::PolicyRehearsal;
 use super::{losses, outcomes};
 use crate::problem::ApiResult;
-use crate::routes::pools::{bookings, quotas, run_quotas};
+use crate::routes::pools::{bookings, quotas, run_quotas, unknown_names};
 use serde_json::Value;
 use std::collections::BTreeMap;
 use tidegate_api::{
@@ -129,6 +129,9 @@ fn list_warnings(
             run_quotas::warnings::list_warnings(after, change, &after.run_quota().list_accounts(after.moment()))
         }
         (Some(ClientCommand::SetQuota { key, .. }), _) => quotas::list_warnings(after, key),
+        (Some(_), PolicyObject::Team(workspace, team)) if step.item.is_none() => {
+            unknown_names::warn_of_deleted_team(after, workspace, team)
+        }
         (Some(ClientCommand::ChangeTeam(change)), _) => Vec::from_iter(change.add.iter().filter_map(|user| {
             let (old, teams) = (*before.list_teams_of(user, &change.workspace).first()?, after.list_teams_of(user, &change.workspace));
             let is_moved = *teams.first()? == change.team && teams[1..].contains(&old) && !change.default_for.contains(user);
@@ -138,7 +141,7 @@ fn list_warnings(
             Some(stored) => bookings::view::build(after, stored, after.wall())?.warnings,
             None => Vec::from_iter(warn_of_ended_maintenance(before, workspace, name)),
         },
-        (_, PolicyObject::Pool(workspace, name)) => warn_of_unknown_fallbacks(after, workspace, name),
+        (_, PolicyObject::Pool(workspace, name)) => warn_of_unknown_names(after, workspace, name),
         (Some(_), PolicyObject::User(name)) if step.item.is_none() => {
             vec![format!("the user's runs, schedules and personal bookings stay; `tidegate user delete {name} --purge` removes them")]
         }
@@ -153,11 +156,13 @@ fn warn_of_ended_maintenance(before: &State, workspace: &str, name: &str) -> Opt
         .then(|| "this ends a maintenance that has begun, so its machines get runs again".to_owned())
 }
 
-fn warn_of_unknown_fallbacks(after: &State, workspace: &str, name: &str) -> Vec<String> {
-    let Some((_, pool)) = find_pool(after, workspace, name) else { return Vec::new() };
+fn warn_of_unknown_names(after: &State, workspace: &str, name: &str) -> Vec<String> {
+    let Some((id, pool)) = find_pool(after, workspace, name) else { return Vec::new() };
     let fallbacks = pool.settings.policy.fallbacks.iter();
     let unknown = fallbacks.filter(|fallback| find_pool(after, workspace, fallback).is_none());
-    unknown.map(|fallback| format!("its fallback {fallback} is no pool, so no run moves there")).collect()
+    let warnings =
+        unknown.map(|fallback| format!("its fallback {fallback} is no pool, so no run moves there"));
+    warnings.chain(unknown_names::list_warnings(after, id)).collect()
 }
 
 /// Warns of a user or team whose name differs from another's only in case. Unlike pools, these are two.
