@@ -10,6 +10,7 @@ mod keeper;
 mod leader_sender;
 mod leave;
 mod link;
+mod markers;
 mod rejection;
 mod sampler;
 mod shutdown;

@@ -9,6 +9,7 @@
 //!   passwd, group   the machine's files, with a line for the user's id
 //! ```
 
+mod markers;
 mod probe;
 mod sandbox;
 mod turns;

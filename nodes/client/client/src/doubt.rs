@@ -25,8 +25,8 @@ impl RequestKind {
         let prepares = ["/blobs", "/folders", "/job-numbers", "/shells", "/values:seal"]
             .iter()
             .any(|start| path.starts_with(start));
-        let is_dry_run =
-            method != Method::DELETE && [":dry-run", "/dry-run"].iter().any(|end| path.ends_with(end));
+        let is_dry_run = method != Method::DELETE
+            && [":dry-run", "/dry-run", "/directory-check"].iter().any(|end| path.ends_with(end));
         if method == Method::GET || prepares || is_dry_run {
             RequestKind::Nothing
         } else {

@@ -17,6 +17,7 @@
 //! | `ReadLog` | | `Data`…, then `LogEnd`; or `Missing`, or `Refused` |
 //! | `Stacks` | | as for `ReadLog`; the bytes are a [`StackDump`](crate::stacks::StackDump) |
 //! | `StoreSession` | | `Stored`, or `Missing` if the command is not running; or `Refused` |
+//! | `CheckMarker` | | `Stored` if the user sees the marker and can write beside it, else `Refused` |
 //! | `GetSecrets` | | `Secrets` or `Refused` |
 //! | `Enter` | see [`enter`](crate::enter) | see there |
 //! | `Serve` | see [`serve`](crate::serve) | see there |
@@ -27,6 +28,7 @@
 //! A failure after `Found` is a `Refused` in place of the next `Data`.
 
 use serde::{Deserialize, Serialize};
+use tidegate_types::message::Tenant;
 
 use crate::Digest;
 use crate::enter::EnterOrder;
@@ -57,6 +59,15 @@ pub const MAX_SHELL_BYTES: usize = 250_000;
 
 /// The first protocol version in which controllers understand the requests `Tunnel`.
 pub const TUNNEL_PROTOCOL: u32 = 11;
+
+/// The first protocol version in which agents understand the request `CheckMarker`.
+pub const MARKER_PROTOCOL: u32 = 11;
+
+/// How the name of the file of a `CheckMarker` begins.
+pub const MARKER_PREFIX: &str = ".tidegate-marker-";
+
+/// The maximum length in bytes of the path in a `CheckMarker`, which is that of Linux.
+pub const MAX_MARKER_BYTES: usize = 4096;
 
 /// A blob that may arrive in several transfers.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
@@ -182,6 +193,14 @@ pub enum BulkRequest {
         /// The wanted blobs, at most [`MAX_SMALL_DIGESTS`].
         digests: Vec<Digest>,
     },
+    /// Asks a node whether it shares a directory with a client, and whether that user's runs can write there.
+    CheckMarker {
+        /// The absolute path of a file that the client has just created in the directory.
+        marker: String,
+        /// The identity of the user's runs, as in an assignment.
+        unix_user: Option<String>,
+        tenant: Option<Tenant>,
+    },
 }
 
 /// A reply to a [`BulkRequest`].
@@ -287,6 +306,9 @@ impl BulkRequest {
             }
             Self::GetSecrets { names, .. } => OverLimit::check("secrets", names.len(), MAX_SECRETS),
             Self::Enter { order, .. } => order.check(),
+            Self::CheckMarker { marker, .. } => {
+                OverLimit::check("bytes of path", marker.len(), MAX_MARKER_BYTES)
+            }
             Self::Api { head, .. } => {
                 check_head(head.method.len() + head.path_and_query.len(), &head.headers)
             }

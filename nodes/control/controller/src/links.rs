@@ -4,6 +4,7 @@ pub(crate) mod connections;
 pub(crate) mod enter;
 pub(crate) mod live_log;
 pub(crate) mod machines;
+pub(crate) mod markers;
 pub(crate) mod network;
 pub(crate) mod nodes;
 pub(crate) mod peers;

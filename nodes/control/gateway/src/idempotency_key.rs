@@ -23,7 +23,7 @@ pub(crate) const DESCRIPTION: &str = "A unique key of 1 to 255 visible ASCII cha
 /// The description of the header for requests that ignore it.
 pub(crate) const IGNORED: &str = "Accepted and ignored: the request does the same when it is sent again";
 /// The paths of requests that are idempotent by themselves, and so ignore the key.
-pub(crate) const IGNORED_BY: [&str; 40] = [
+pub(crate) const IGNORED_BY: [&str; 41] = [
     "/api/v1/providers/{name}/delete-vms",
     "/api/v1/authority/end-renewal",
     "/api/v1/authority/renew",
@@ -44,6 +44,7 @@ pub(crate) const IGNORED_BY: [&str; 40] = [
     "/api/v1/job-numbers",
     "/api/v1/notifications",
     "/api/v1/policy/dry-run",
+    "/api/v1/pools/{name}/directory-check",
     "/api/v1/resume",
     "/api/v1/runs/{name}/browser-links",
     "/api/v1/runs/{name}/lend",

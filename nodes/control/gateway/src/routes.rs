@@ -62,6 +62,7 @@ fn by_role() -> Vec<Route> {
             runs::saves::get_resume_point, runs::saves::get_divergence, runs::outcome::get_outcome,
         ],
         InWorkspace(Contributor) => [runs::many::cancel, runs::many::retry, runs::many::retry_elements, runs::job_numbers::reserve],
+        InWorkspace(Contributor) => [pools::directories::check],
         InWorkspaces(Reader) => [
             runs::many::count_runs, history::changes::follow, history::events::list, history::interruptions::report,
             history::series::get_pool_series, pools::overview::map, pools::overview::list_holders, storage::list, history::goodput::report,

@@ -231,6 +231,11 @@ async fn handle_request(
             stream.send.send_message(&store_session(Fence(fence), agent).await).await?;
             return stream.send.wait_delivered().await;
         }
+        BulkRequest::CheckMarker { marker, unix_user, tenant } => {
+            let reply = super::markers::check_marker(agent, marker, unix_user, tenant).await;
+            stream.send.send_message(&reply).await?;
+            return stream.send.wait_delivered().await;
+        }
         _ => {
             let reason = "a node only serves logs: send other requests to a controller".to_owned();
             stream.send.send_message(&BulkReply::Refused { reason: BulkRefusal::Other(reason) }).await?;

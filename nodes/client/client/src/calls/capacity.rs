@@ -56,6 +56,15 @@ impl Client {
         self.post(&format!("/pools/{}/resume", segment(name)), &[], &json!({}))
     }
 
+    /// Succeeds if every machine of a pool sees the new file `marker`, and the caller's runs can write beside it.
+    pub fn check_pool_directory(&self, name: &str, marker: &str) -> Result<(), ClientError> {
+        self.command_with(
+            &format!("/pools/{}/directory-check", segment(name)),
+            &[("marker", marker.to_owned())],
+            &json!({}),
+        )
+    }
+
     pub fn node(&self, name: &str) -> Result<NodeView, ClientError> {
         self.get(&format!("/nodes/{}", segment(name)), &[])
     }

@@ -108,6 +108,7 @@ async fn handle_node_request(
         | BulkRequest::Enter { .. }
         | BulkRequest::Stacks { .. }
         | BulkRequest::StoreSession { .. }
+        | BulkRequest::CheckMarker { .. }
         | BulkRequest::Samples
         | BulkRequest::Serve { .. }
         | BulkRequest::CopyLogs => {}
@@ -208,6 +209,7 @@ pub(crate) async fn handle_locally(
         | BulkRequest::Api { .. }
         | BulkRequest::Stacks { .. }
         | BulkRequest::StoreSession { .. }
+        | BulkRequest::CheckMarker { .. }
         | BulkRequest::Samples
         | BulkRequest::Serve { .. } => refused(TransferError::Protocol("a controller has no attempts")),
     };

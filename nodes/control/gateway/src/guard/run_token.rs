@@ -17,7 +17,7 @@ use tidegate_scheduler::access::principal;
 use tidegate_scheduler::ids::RunId;
 
 /// The routes that only the token of a batch script may call.
-const FOR_BATCH_SCRIPTS: [(&str, &str); 16] = [
+const FOR_BATCH_SCRIPTS: [(&str, &str); 17] = [
     ("GET", "/api/v1/teams"),
     ("GET", "/api/v1/bookings"),
     ("GET", "/api/v1/shares"),
@@ -31,6 +31,7 @@ const FOR_BATCH_SCRIPTS: [(&str, &str); 16] = [
     ("GET", "/api/v1/whoami"),
     ("POST", "/api/v1/runs:dry-run"),
     ("POST", "/api/v1/shells"),
+    ("POST", "/api/v1/pools/{name}/directory-check"),
     ("POST", "/api/v1/runs/{name}/hold"),
     ("POST", "/api/v1/runs/{name}/release"),
     ("POST", "/api/v1/runs/{name}/set"),

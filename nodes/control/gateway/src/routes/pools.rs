@@ -4,6 +4,7 @@ pub(crate) mod accelerators;
 mod agent_rights;
 pub(crate) mod bookings;
 pub(crate) mod costs;
+pub(crate) mod directories;
 pub(crate) mod gpu_models;
 pub(crate) mod gpu_timeline;
 pub(crate) mod gpus;

@@ -106,6 +106,7 @@ async fn respond(
         | BulkRequest::Api { .. }
         | BulkRequest::Stacks { .. }
         | BulkRequest::StoreSession { .. }
+        | BulkRequest::CheckMarker { .. }
         | BulkRequest::Samples
         | BulkRequest::Serve { .. }
         | BulkRequest::CopyLogs => BulkReply::Missing,
