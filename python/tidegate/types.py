@@ -297,6 +297,7 @@ class RunChange(TypedDict):
     after: NotRequired[list[RunDependency] | None]
     begin: NotRequired[Timestamp | None]
     expected_time: NotRequired[int | None]
+    instance_count: NotRequired[int | None]
     keep_files: NotRequired[int | None]
     max_concurrent: NotRequired[int | None]
     partitions: NotRequired[list[str] | None]

@@ -12,6 +12,7 @@ impl ClientCommand {
         match self {
             Cmd::Requested(request) => request.command.since(),
             Cmd::SetRun { settings, .. } if settings.iter().any(changes_kept_files) => 8,
+            Cmd::SetRun { settings, .. } if settings.iter().any(changes_members) => 8,
             Cmd::SetSecret { is_personal: true, .. } | Cmd::DeleteSecret { is_personal: true, .. } => 8,
             Cmd::SetPoolOptions { options, .. } if options.has_preemption_defaults() => 8,
             Cmd::Rental(command) => command.since(),
@@ -78,4 +79,8 @@ impl ClientCommand {
 
 fn changes_kept_files(setting: &RunSetting) -> bool {
     matches!(setting, RunSetting::KeepBytes(_) | RunSetting::Scratch(_))
+}
+
+fn changes_members(setting: &RunSetting) -> bool {
+    matches!(setting, RunSetting::Repair(repair) if repair.members.is_some())
 }

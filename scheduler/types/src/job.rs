@@ -342,7 +342,7 @@ pub enum RunSetting {
 }
 
 /// Corrections to the submission of a queued run. `None` leaves a setting unchanged.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize)]
 #[non_exhaustive]
 pub struct RunRepair {
     /// The pool that becomes the run's home.
@@ -354,8 +354,11 @@ pub struct RunRepair {
     /// Replaces all dependencies and milestones. They may also be set on an ended run before a retry.
     pub after: Option<Vec<After>>,
     /// The run's partitions. An empty list selects the pool's default.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[serde(default)]
     pub partitions: Option<Vec<String>>,
+    /// The number of members of a gang that has never started. Each keeps its resources.
+    #[serde(default)]
+    pub members: Option<u32>,
 }
 
 /// The stored checkpoint from which an element resumes.

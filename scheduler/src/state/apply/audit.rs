@@ -244,6 +244,7 @@ fn format_setting(setting: &RunSetting) -> String {
                 repair.pool.as_ref().map(|pool| format!("pool={pool:.255}")),
                 repair.class.as_ref().map(|class| format!("class={class:.255}")),
                 repair.partitions.as_ref().map(|names| format!("partitions={:.255}", names.join(","))),
+                repair.members.map(|members| format!("instance_count={members}")),
                 repair.begin.map(|begin| format!("begin=@{}", begin.0 / 1_000_000)),
                 repair.after.as_ref().map(|after| format!("dependencies={}", after.len())),
             ];

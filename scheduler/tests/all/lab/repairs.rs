@@ -54,6 +54,26 @@ fn a_run_that_starts_once_fails_when_it_is_preempted() {
 }
 
 #[test]
+fn a_waiting_gang_gets_another_size_within_the_limits_of_its_pool() {
+    let mut cluster = create_lab(&[(2, A100), (2, A100), (2, A100)]);
+    set_options(&mut cluster, |options| options.rules.limits.nodes = Some(3));
+    submit(&mut cluster, build_job("single", "ann", 2));
+    submit(&mut cluster, build_gang("wide", "ann", 3, 2));
+    for (name, members) in [("wide", 4), ("wide", 0), ("single", 2)] {
+        assert!(
+            repair(&mut cluster, name, |repair| repair.members = Some(members)).is_err(),
+            "{name} {members}"
+        );
+    }
+    assert_eq!(super::count_running(&cluster, "wide"), 0);
+
+    repair(&mut cluster, "wide", |repair| repair.members = Some(2)).unwrap();
+    settle(&mut cluster);
+    assert_eq!(super::count_running(&cluster, "wide"), 2);
+    assert!(repair(&mut cluster, "wide", |repair| repair.members = Some(1)).is_err());
+}
+
+#[test]
 fn a_cancelled_dependent_can_wait_for_a_newer_run_but_not_for_itself() {
     let mut cluster = create_lab(&[(4, A100)]);
     submit(&mut cluster, build_job("first", "ann", 1));

@@ -5,7 +5,7 @@
 //! field can use `skip_serializing_if` instead.
 
 use crate::access::User;
-use crate::job::{AttemptSettings, JobSettings};
+use crate::job::{AttemptSettings, JobSettings, RunRepair};
 use crate::message::{Assignment, ResumeOrder};
 use crate::policy::PoolOptions;
 use crate::run_quota::{QuotaScope, TeamChange};
@@ -55,6 +55,11 @@ layout!(RunValues always { time, priority, preemptible, cpus_per_gpu, memory_mib
     nodes if nodes.is_some(),
     grace if grace.is_some(),
     on_preemption if on_preemption.is_some(),
+});
+
+layout!(RunRepair always { pool, class, begin, after } then {
+    partitions if partitions.is_some(),
+    members if members.is_some(),
 });
 
 layout!(TeamChange always { workspace, team, add, remove, is_closed, deletes } then {

@@ -12,7 +12,7 @@ use tidegate_api::{DependsOnName, RunChange, RunDependency, Timestamp};
 use tidegate_spec::{SlurmDependency, SlurmOption, resolve_slurm_begin};
 use tidegate_types::sorting::CompactSort;
 
-const KNOWN: &str = "`JobId` with `TimeLimit`, `StartTime`, `Dependency`, `Partition`, `QOS`, `Account`, `Nice` and \
+const KNOWN: &str = "`JobId` with `TimeLimit`, `StartTime`, `Dependency`, `Partition`, `QOS`, `Account`, `Nice`, `NumNodes` and \
     `ArrayTaskThrottle`";
 
 fn refuse(what: impl std::fmt::Display) -> CliError {
@@ -84,6 +84,10 @@ fn add_change(job: &SlurmJob, change: &mut RunChange, key: &str, value: &str) ->
         }
         "arraytaskthrottle" => {
             change.max_concurrent = Some(value.parse().map_err(|_| invalid("give a number"))?)
+        }
+        "numnodes" => {
+            let option = SlurmOption { name: "nodes", value: value.to_owned() };
+            change.instance_count = Some(option.count().map_err(|_| invalid("give a number from 1"))?)
         }
         "starttime" | "eligibletime" => {
             change.begin = Some(Timestamp(resolve_slurm_begin(value).map_err(refuse)?))

@@ -27,6 +27,9 @@ pub fn restore_command(run: &LiveRun, body: &[u8]) -> ReconcileResult<CommandJob
     job.tidegate.exclude_machines = settings.exclude_machines;
     job.tidegate.distinct_machines =
         (settings.distinct_machines && job.tidegate.slurm.is_none()).then_some(true);
+    if job.tidegate.slurm.is_some() && run.gang.is_some() {
+        job.resources.get_or_insert_default().instance_count = Some(run.count);
+    }
     job.tidegate.cross_bookings = settings.cross_bookings;
     if let Some(mib) = settings.gpu_memory_mib {
         job.tidegate.gpu_memory = Some(format!("{mib}Mi").parse().map_err(internal)?);

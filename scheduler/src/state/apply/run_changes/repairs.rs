@@ -1,12 +1,15 @@
-//! Applies changes to the pool, the class, the earliest start and the dependencies of a queued run.
+//! Applies changes to the pool, the class, the size, the earliest start and the dependencies of a queued run.
 
 use crate::command::Outcome;
+use crate::event::What;
 use crate::ids::{PoolId, RunId};
 use crate::job::{After, DependsOn, RunRepair, RunSetting, Scheduling, Submit};
+use crate::limits::agreed;
 use crate::refusal::Refusal;
 use crate::state::apply::client::CommandReply;
 use crate::state::apply::submit::SubmittedAs;
 use crate::state::apply::{ApplyContext, IndexUpdate, State};
+use crate::state::elements::{ElementState, Tries};
 use crate::state::runs::{Band, Run};
 use crate::time::WallMicros;
 use std::collections::BTreeSet;
@@ -34,7 +37,10 @@ impl State {
         let (Some(repair), None) = (repairs.next(), repairs.next()) else {
             return Err(refuse(run, "a change can have only one repair; combine them"));
         };
-        let changes_place = repair.pool.is_some() || repair.class.is_some() || repair.partitions.is_some();
+        let changes_place = repair.pool.is_some()
+            || repair.class.is_some()
+            || repair.partitions.is_some()
+            || repair.members.is_some();
         if (run.ended.is_some() || run.cancel_requested) && (changes_place || repair.begin.is_some()) {
             return Err(Refusal::AlreadyEnded(name));
         }
@@ -47,6 +53,7 @@ impl State {
                 "a pipeline or a child run keeps its pool, class, start and dependencies; submit it again",
             ));
         }
+        repair.members.map_or(Ok(()), |members| self.check_new_members(id, run, members))?;
         let after =
             repair.after.as_deref().map(|after| self.check_new_prerequisites(id, run, after)).transpose()?;
         let mut settings = settings.to_vec();
@@ -63,6 +70,11 @@ impl State {
         };
         self.change_run_settings(id, &name, &settings, context)?;
         if let Some((pool, job)) = place {
+            if let Some(count) = repair.members
+                && self.runs.get_mut(id).is_some_and(|run| run.elements.resize(count))
+            {
+                context.event(What::Resized { run: id, count });
+            }
             self.adopt_place(id, pool, job, context);
         }
         if let Some(after) = after {
@@ -73,6 +85,23 @@ impl State {
         }
         context.touch(IndexUpdate::Run(id));
         Ok(Outcome::Done)
+    }
+
+    fn check_new_members(&self, id: RunId, run: &Run, members: u32) -> Result<(), Refusal> {
+        // The checkpoints of an earlier attempt, and the nodes that are being freed for the run, belong to its old size.
+        let is_fresh = run.elements.state(0) == Some(ElementState::Waiting(Tries::default()));
+        if run.gang().is_none() || run.elastic().is_some() {
+            Err(refuse(
+                run,
+                "only a run with a fixed number of several nodes can get another number; submit it again",
+            ))
+        } else if !is_fresh || self.claim(id).is_some() {
+            Err(refuse(run, "it has started before or is about to, so its number of nodes is fixed"))
+        } else if !(1..=agreed::MEMBERS).contains(&members) {
+            Err(refuse(run, &format!("it can have 1 to {} nodes", agreed::MEMBERS)))
+        } else {
+            Ok(())
+        }
     }
 
     /// Checks the changed run as if its owner submitted it now, so that a repair escapes no limit.
@@ -92,6 +121,7 @@ impl State {
         let kept = if leaves_pool { Vec::new() } else { submit.settings.list_named_partitions().to_vec() };
         submit.settings.reset_partitions(repair.partitions.as_ref().unwrap_or(&kept));
         submit.pool = repair.pool.clone().or(submit.pool);
+        submit.count = repair.members.unwrap_or(submit.count);
         if let Some(class) = &repair.class {
             submit.settings.class = (!class.is_empty()).then(|| class.clone());
         }

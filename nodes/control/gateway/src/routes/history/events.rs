@@ -183,6 +183,9 @@ fn describe_run_event(
         What::Retried { element, .. } => ("retried", format!("queued again{}", of(*element))),
         What::Held { held: true, .. } => ("held", "held".to_owned()),
         What::Held { held: false, .. } => ("released", "released".to_owned()),
+        What::Resized { run, count: size } if state.run(*run)?.elastic().is_none() => {
+            ("resized", format!("now asks for {size} instances"))
+        }
         What::Resized { run, count: size } if state.run(*run)?.submitted_count() == *size => {
             ("resized", "queued again with its minimum of instances".to_owned())
         }

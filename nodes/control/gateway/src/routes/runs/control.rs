@@ -91,6 +91,9 @@ pub(crate) async fn set(
             "run {run} runs no command itself, so only its priority and team can change; change the run of one of its steps or trials"
         )));
     }
+    if change.instance_count.is_some() {
+        check_amounts_per_node(&app, &workspace, &run).await?;
+    }
     if change.timeout.is_some()
         && change.expected_time.is_none()
         && expects_its_limit(&app, &workspace, &run).await?
@@ -100,6 +103,19 @@ pub(crate) async fn set(
     app.execute(&caller, key, ClientCommand::SetRun { workspace, run, settings: parse_settings(change)? })
         .await?;
     Ok(HttpResponse::NoContent().finish())
+}
+
+/// Refuses a run other than a batch script whose nodes need the same however many there are.
+async fn check_amounts_per_node(app: &App, workspace: &str, name: &str) -> ApiResult<()> {
+    let run = live_view::run(app, workspace.to_owned(), name.to_owned()).await?;
+    let job = CommandJob::from_json_bytes(&history_view::run(app, run.id).await?.1).map_err(internal)?;
+    let is_per_node = job.tidegate.slurm.as_ref().is_some_and(|slurm| slurm.ntasks.is_none())
+        && !job.environment_variables.contains_key("SLURM_GPUS");
+    if is_per_node {
+        return Ok(());
+    }
+    let detail = "only a Slurm script without --ntasks and --gpus can get another number of nodes; submit the job again";
+    Err(bad_request(detail).at("instance_count"))
 }
 
 /// Returns `true` if the scheduler uses the run's time limit as its expected time, because the run states none of its
@@ -132,12 +148,14 @@ fn parse_settings(change: RunChange) -> Result<Vec<RunSetting>, ApiError> {
         pool,
         class,
         partitions,
+        instance_count,
         begin,
         after,
     } = change;
     let mut repair = RunRepair::default();
     (repair.pool, repair.class) = (pool, class);
     repair.partitions = partitions;
+    repair.members = instance_count;
     repair.after = after.map(|after| after.into_iter().map(convert_dependency).collect());
     if let Some(begin) = begin {
         let invalid = || bad_request("`begin` must be a time such as 2027-03-31T16:00:00Z").at("begin");
