@@ -46,10 +46,6 @@ impl ConvertArgs {
             note(
                 "warning: these files have no partition, so the policy has no pool or class; add slurm.conf",
             );
-        } else {
-            note(
-                "Slurm's files do not say which directories all machines share; add `shared_directories` to each pool",
-            );
         }
         let Some(directory) = &self.into else {
             if format == OutputFormat::Json {

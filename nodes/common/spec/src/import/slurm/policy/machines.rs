@@ -12,12 +12,27 @@ use crate::import::slurm::{compress_host_list, expand_host_list};
 /// The label with the type that a machine's GPUs have in Slurm.
 const TYPE_LABEL: &str = "gres";
 
-/// What the files say about the GPUs of one machine.
+/// More GPUs than any machine has.
+const MAX_GPUS: usize = 256;
+
+/// What `gres.conf` says about the GPUs of one machine.
 #[derive(Clone, Default)]
 struct SiteGpus {
     types: BTreeSet<String>,
-    /// The numbers of the device files.
-    devices: BTreeSet<u32>,
+    /// The number of each device file, with its type.
+    devices: BTreeMap<u32, Option<String>>,
+}
+
+impl SiteGpus {
+    /// Adds `count` GPUs of a type to those that the machine has `offered`. As in Slurm, the first ones are taken.
+    fn offer(&self, kind: Option<&str>, count: usize, offered: &mut BTreeSet<u32>) {
+        let has_kind = |own: &Option<String>| kind.is_none() || own.is_none() || own.as_deref() == kind;
+        let is_described =
+            |number: &u32| self.devices.is_empty() || self.devices.get(number).is_some_and(has_kind);
+        let free = (0..MAX_GPUS as u32).filter(|number| is_described(number) && !offered.contains(number));
+        let chosen = Vec::from_iter(free.take(count));
+        offered.extend(chosen);
+    }
 }
 
 pub(super) fn list_features(node: &SiteEntry) -> impl Iterator<Item = &str> {
@@ -41,22 +56,27 @@ fn read_gpus(site: &SiteFiles) -> BTreeMap<String, SiteGpus> {
             gres.remark(
                 "name",
                 Consequence::Placement,
-                "only GPUs are reserved, so a job that asks for this resource starts without it",
+                "only GPUs are reserved, so a job that asks for this resource is rejected",
             );
             continue;
         }
 
         let devices = gres.take("file", parse_devices).unwrap_or_default();
         if devices.is_empty() {
-            gres.remark("file", Consequence::Placement, "the machine offers all its GPUs");
+            gres.remark(
+                "file",
+                Consequence::Placement,
+                "the machine offers its first GPUs, up to their number in slurm.conf",
+            );
         }
         if gres.peek("nodename").is_none() {
             names.push(String::new());
         }
         for name in names {
             let own = machines.entry(name).or_default();
-            own.types.extend(gres.take_text("type").map(str::to_owned));
-            own.devices.extend(&devices);
+            let kind = gres.take_text("type").map(str::to_owned);
+            own.types.extend(kind.clone());
+            own.devices.extend(devices.iter().map(|number| (*number, kind.clone())));
         }
     }
     machines
@@ -116,38 +136,32 @@ fn list_options(node: &SiteEntry) -> Vec<String> {
 }
 
 fn format_command(node: &SiteEntry, mut gpus: SiteGpus, options: &[String]) -> String {
-    let mut has_gpus = false;
+    let mut offered = BTreeSet::new();
     for resource in
         node.take_text("gres").unwrap_or_default().split(',').filter(|resource| !resource.is_empty())
     {
         match resource.split('(').next().unwrap_or_default().split(':').collect::<Vec<_>>()[..] {
             ["gpu", ref rest @ ..] => {
-                has_gpus = true;
-                let name = rest.first().filter(|name| rest.len() > 1 || name.parse::<u32>().is_err());
-                gpus.types.extend(name.filter(|name| **name != "no_consume").map(|name| (*name).to_owned()));
+                let count = rest.last().and_then(|count| count.parse().ok());
+                let names = &rest[..rest.len() - usize::from(count.is_some())];
+                let kind = names.first().copied().filter(|name| *name != "no_consume");
+                gpus.types.extend(kind.map(str::to_owned));
+                gpus.offer(kind, count.unwrap_or(1), &mut offered);
             }
             _ => node.remark(
                 "gres",
                 Consequence::Placement,
-                "only GPUs are reserved, so a job that asks for another resource starts without it",
+                "only GPUs are reserved, so a job that asks for another resource is rejected",
             ),
         }
     }
 
-    let mut words = vec!["tidegate worker join TOKEN".to_owned()];
+    // An empty list hides the GPUs of a machine on which Slurm had none.
+    let devices = Vec::from_iter(offered.iter().map(u32::to_string)).join(",");
+    let mut words = vec![format!("CUDA_VISIBLE_DEVICES={devices} tidegate worker join TOKEN")];
     words.extend_from_slice(options);
-    if !has_gpus {
+    if offered.is_empty() {
         return words.join(" ");
-    }
-    if gpus.devices.is_empty() {
-        node.remark(
-            "gres",
-            Consequence::Placement,
-            "the machine offers all GPUs that it has, whatever this number is",
-        );
-    } else {
-        let devices = Vec::from_iter(gpus.devices.iter().map(u32::to_string)).join(",");
-        words.insert(0, format!("CUDA_VISIBLE_DEVICES={devices}"));
     }
     match gpus.types.first() {
         Some(only) if gpus.types.len() == 1 => {

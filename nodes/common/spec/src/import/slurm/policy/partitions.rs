@@ -20,6 +20,9 @@ use super::machines::{list_commands, list_features};
 use super::priorities::add_priorities;
 use crate::import::slurm::compress_host_list;
 
+/// Slurm's files name no shared file system, but it presumes this one. `sbatch` finds others with a marker.
+const SHARED_DIRECTORY: &str = "/home";
+
 /// A partition with its machines.
 pub(super) struct SitePartition<'a> {
     pub(super) entry: &'a SiteEntry,
@@ -177,7 +180,7 @@ fn convert_general(site: &SiteFiles) -> Value {
         );
     }
 
-    let mut pool = json!({"provider": "static", "order": order, "slurm": {"defaults": 2}});
+    let mut pool = json!({"provider": "static", "order": order, "shared_directories": [SHARED_DIRECTORY]});
     if let Some(name) =
         general.take("clustername", |name| check_name("cluster", name).is_ok().then_some(name))
     {
@@ -187,7 +190,18 @@ fn convert_general(site: &SiteFiles) -> Value {
         pool["backfill"] = json!("none");
     }
     general.take_if("selecttypeparameters", "cr_cpu_memory");
+    if !counts_memory(site) {
+        let text = "Slurm did not count memory, but now each job reserves its --mem, so fewer jobs may fit on a machine; a CPU \
+                    is a hardware thread";
+        general.remark("selecttypeparameters", Consequence::Placement, text);
+    }
     pool
+}
+
+/// Returns whether Slurm reserves the memory of jobs, as it does with `CR_Core_Memory` and not with `CR_Core`.
+fn counts_memory(site: &SiteFiles) -> bool {
+    let Some(list) = site.general.peek("selecttypeparameters").map(str::to_lowercase) else { return true };
+    !list.split(',').any(|word| ["cr_core", "cr_cpu", "cr_socket"].contains(&word))
 }
 
 struct PartitionConversion<'a> {
@@ -267,11 +281,13 @@ impl PartitionConversion<'_> {
                 .filter(|amount| *amount > 0)
         };
         let max = take("maxmempercpu");
-        let default = take("defmempercpu").map(|amount| amount.min(max.unwrap_or(amount)));
+        // A default would make jobs wait for memory that Slurm never counted.
+        let take_default = |key: &str| if counts_memory(self.site) { take(key) } else { None };
+        let default = take_default("defmempercpu").map(|amount| amount.min(max.unwrap_or(amount)));
         for (kind, key, amount) in [
             ("limits", "memory_per_cpu", max),
             ("defaults", "memory_per_cpu", default),
-            ("defaults", "memory_per_gpu", take("defmempergpu")),
+            ("defaults", "memory_per_gpu", take_default("defmempergpu")),
         ] {
             if let Some(mebibytes) = amount {
                 keys[kind][key] = json!(format!("{mebibytes}Mi"));
@@ -279,19 +295,6 @@ impl PartitionConversion<'_> {
         }
         if let Some(cpus) = take("defcpupergpu") {
             keys["defaults"]["cpus_per_gpu"] = json!(cpus);
-        }
-
-        if max.is_some() {
-            let source = if self.partition.peek("maxmempercpu").is_some() {
-                self.partition
-            } else {
-                &self.site.general
-            };
-            source.remark(
-                "maxmempercpu",
-                Consequence::Limits,
-                "a job that asks for more is rejected, where Slurm gave it more CPUs",
-            );
         }
     }
 

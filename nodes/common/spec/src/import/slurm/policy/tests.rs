@@ -29,7 +29,8 @@ fn assert_keys(policy: &SlurmPolicy, expected: &[(&str, serde_json::Value)]) {
 fn a_cluster_becomes_a_policy_with_its_limits() {
     let SlurmPolicy { keys, machines, .. } = convert(&read_example());
     for (pointer, value) in [
-        ("/pools/main/tidegate/slurm", json!({"defaults": 2, "cluster_name": "lab"})),
+        ("/pools/main/tidegate/slurm", json!({"cluster_name": "lab"})),
+        ("/pools/main/tidegate/shared_directories", json!(["/home"])),
         ("/pools/main/tidegate/default_class", json!("normal")),
         ("/pools/main/tidegate/partitions/short/limits/time", json!("2h")),
         ("/pools/main/tidegate/classes/debug/limits", json!({"time": "30m", "priority": 62})),
@@ -177,8 +178,39 @@ fn a_machine_keeps_its_type_its_features_and_its_choice_of_gpus() {
     let join = "tidegate worker join TOKEN --label feature.gpu=gpu --label gres=volta";
     assert_eq!(
         lines,
-        [format!("n1 in pool a: {join}"), format!("n2 in pool a: CUDA_VISIBLE_DEVICES=2,3 {join}")]
+        [
+            format!("n1 in pool a: CUDA_VISIBLE_DEVICES=0,1 {join}"),
+            format!("n2 in pool a: CUDA_VISIBLE_DEVICES=2,3 {join}")
+        ]
     );
+}
+
+#[test]
+fn a_machine_offers_only_the_gpus_of_its_line_in_slurm_conf() {
+    let gres = "Name=gpu Type=a File=/dev/nvidia[0-3]\nName=gpu Type=b File=/dev/nvidia[4-9]\n";
+    for (line, devices) in
+        [("Gres=gpu:b:2", "4,5"), ("Gres=gpu:a:1,gpu:b:1", "0,4"), ("Gres=gpu", "0"), ("CPUs=8", "")]
+    {
+        let policy =
+            convert(&[("conf", &format!("NodeName=n {line}\nPartitionName=a Nodes=n\n")), ("gres", gres)]);
+        assert!(
+            policy.machines[0].contains(&format!("CUDA_VISIBLE_DEVICES={devices} ")),
+            "{:?}",
+            policy.machines
+        );
+    }
+}
+
+#[test]
+fn memory_that_slurm_did_not_count_is_listed_and_has_no_default() {
+    for (parameters, is_counted) in [("CR_Core", false), ("CR_Core_Memory", true)] {
+        let text = format!(
+            "SelectTypeParameters={parameters}\nDefMemPerCPU=100\nNodeName=n\nPartitionName=a Nodes=n\n"
+        );
+        let policy = convert(&[("conf", &text)]);
+        assert_eq!(policy.losses.iter().any(|line| line.contains("fewer jobs may fit")), !is_counted);
+        assert_eq!(policy.keys.to_string().contains("memory_per_cpu"), is_counted);
+    }
 }
 
 #[test]
