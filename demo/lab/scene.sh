@@ -1,8 +1,9 @@
 # Two teams share a machine with four simulated GPUs, and one takes back what the other has borrowed. Sourced by run.sh.
 # shellcheck shell=bash
 
-# sbatch uploads the current directory, which must therefore not be the whole repository.
-cd demo/lab
+# sbatch uploads the current directory or writes its output there, so that must not be in the repository.
+cp -r demo/lab "$home/lab"
+cd "$home/lab"
 
 # Runs a `tidegate worker` command for the machine, which sees the simulated GPUs and no real ones.
 run_worker() {

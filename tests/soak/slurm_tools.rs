@@ -64,10 +64,8 @@ fn snakemake_runs_three_rules() -> Result<()> {
     let Some(python) = tool_in("slurm-tools", "snakemake_runs_three_rules", "python")? else { return Ok(()) };
     let lines = "snakemake --executor slurm --jobs 2 --slurm-init-seconds-before-status-checks 5 >&2
         cat summary.txt; sacct -XnP -o State";
-    for level in 0..=2 {
-        let output = run_in_venv(&python, &format!("export TIDEGATE_SLURM_DEFAULTS={level}\n{lines}"))?;
-        ensure!(output.stdout == "tidegate 1 4 9\nCOMPLETED\nCOMPLETED\nCOMPLETED\n", "{level}: {output}");
-    }
+    let output = run_in_venv(&python, lines)?;
+    ensure!(output.stdout == "tidegate 1 4 9\nCOMPLETED\nCOMPLETED\nCOMPLETED\n", "{output}");
     Ok(())
 }
 

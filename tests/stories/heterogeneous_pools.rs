@@ -34,8 +34,7 @@ fn an_exclusive_script_gets_a_whole_machine_with_its_gpus() -> Result<()> {
     };
     assert_eq!(submit("--exclusive --gres=gpu:2")?.succeeded()?.stdout, "16 4\n");
     assert_eq!(submit("--mem=0 -c2")?.succeeded()?.stdout, "4\n");
-    let cut = submit("--exclusive -G1 -c96")?.succeeded()?;
-    assert!(cut.stdout.ends_with(" 4\n") && cut.stderr.contains("fewer CPUs"), "{cut}");
+    submit("--exclusive -G1 -c96")?.ended_with(3)?;
     submit("--exclusive -G8")?.ended_with(3)?;
     Ok(())
 }
@@ -60,9 +59,9 @@ fn scripts_and_jobs_run_on_the_machines_that_their_constraints_select() -> Resul
     assert_ne!(old, new);
     let both = format!("{old} {new}");
     for (options, expected, warning) in [
-        ("--exclude=old,gone", &new, "--exclude=gone has no effect"),
+        ("--exclude=old", &new, ""),
         ("--nodelist=new", &new, ""),
-        ("-G1 --constraint=a100|h100", &new, "--constraint=h100 has no effect"),
+        ("-G1 --constraint=a100", &new, ""),
         ("--constraint=fast&v100", &old, ""),
         ("--nodes=2", &both, ""),
         ("--nodes=2 --nodelist=new", &both, "so the job is bound to new,old"),
@@ -76,9 +75,44 @@ fn scripts_and_jobs_run_on_the_machines_that_their_constraints_select() -> Resul
             "{options}"
         );
     }
-    let shared = run("sbatch --hold --nodes=3 job.sbatch")?.succeeded()?;
-    assert!(shared.stderr.contains("some of them share a machine"), "{shared}");
-    run("sbatch --nodelist=new --constraint=v100 job.sbatch")?.ended_with(3)?;
+    for (options, reason) in [
+        ("--nodes=3", "needs 3 of the machines of pool lab, but 2 suit"),
+        ("--gres=gpu:h100:1", "but 0 suit"),
+        ("--exclude=old,gone", "--exclude names gone"),
+        ("-G1 --constraint=a100|h100", "`h100`"),
+        ("--nodelist=new --constraint=v100", "Requested node configuration"),
+    ] {
+        let refused = run(&format!("sbatch {options} job.sbatch"))?.ended_with(1)?;
+        assert!(refused.stderr.contains(reason), "{options}: {refused}");
+    }
+
+    run("node drain old")?.succeeded()?;
+    let job = run("sbatch --parsable --nodes=2 job.sbatch")?.succeeded()?.stdout.trim().to_owned();
+    let shrunk = run("sbatch --parsable --nodes=2 job.sbatch")?.succeeded()?.stdout.trim().to_owned();
+    run(&format!("as-slurm -- scontrol update JobId={shrunk} NumNodes=1"))?.succeeded()?;
+    run(&format!("run wait {shrunk}"))?.succeeded()?;
+    assert_eq!(cluster.tidegate(["logs", &shrunk])?.stdout.trim(), new);
+    assert_eq!(cluster.state(&job)?, "Queued");
+    run("node resume old")?.succeeded()?;
+    run(&format!("run wait {job}"))?.succeeded()?;
+    assert_eq!(cluster.tidegate(["logs", &job])?.stdout.trim(), both);
+    Ok(())
+}
+
+#[test]
+fn a_script_works_in_place_if_its_machines_see_a_marker_and_its_user_can_write() -> Result<()> {
+    let cluster = TestCluster::up()?;
+    let _machine = FolderMachine::join(&cluster, "m1", (4, 0), &[])?;
+    cluster.home().write("project/job.sh", "#!/bin/sh\n#SBATCH -p lab -o out\ntouch result\n")?;
+    // Through this link, every process has another directory under the same path.
+    let lines = "ln -s /proc/self/cwd ../own; tidegate sbatch --hold --chdir=../own job.sh >&2
+        TIDEGATE_TOKEN=$(tidegate user create ann) tidegate sbatch --hold job.sh >&2
+        tidegate sbatch -Q --wait job.sh; ls -A";
+    let output = crate::cli_usability::sh(&cluster, lines)?.succeeded()?;
+    assert_eq!(output.stdout, "job.sh\nout\nresult\n", "{output}");
+    let notes = Vec::from_iter(output.stderr.lines().filter(|line| line.contains("works in a copy")));
+    assert!(notes.len() == 2 && notes.iter().all(|note| note.contains("on machine m1")), "{output}");
+    assert!(notes[0].contains("another directory") && !notes[1].contains("another directory"), "{output}");
     Ok(())
 }
 

@@ -105,7 +105,7 @@ impl PoolOptions {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct SlurmPoolOptions {
-    /// The value of `TIDEGATE_SLURM_DEFAULTS` for users who have not set it.
+    /// How closely releases up to 0.6.0 followed Slurm, from 0 to 2. It has no effect, but a stored field keeps its place.
     pub defaults: u8,
     /// The name by which `--clusters` selects the cluster.
     pub cluster_name: Option<String>,

@@ -44,7 +44,7 @@ TIDEGATE_TOKEN=$(cat ../ann.token) tidegate submit --name elastic --pool lab --n
 cat >> lab.yml <<'END'
   default_class: debug
   short_first: true
-  slurm: {defaults: 2}
+  slurm: {cluster_name: lab}
   personal_bookings: {gpus: 2, duration: 8h, ahead: 7d}
 END
 tidegate pool apply lab.yml

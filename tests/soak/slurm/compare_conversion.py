@@ -182,7 +182,7 @@ def start_tidegate(program: str, folder: Path) -> Iterator[Runner]:
                 created = check(["tidegate", "token", "create", "--for", "worker", "--pool", pool.rstrip(":")], env)
                 token = re.findall(r"tdg1\.\S+", created)[0]
                 join = [token if word == "TOKEN" else word for word in join]
-                check([*join, "--name", name, "--data", f"{folder}/{name}"], env)
+                check(["env", *join, "--name", name, "--data", f"{folder}/{name}"], env)
             tokens = {user: check(["tidegate", "user", "token", user], env).strip() for user in USERS}
             yield lambda user, command: run(command, {**env, "TIDEGATE_TOKEN": tokens[user]})
         finally:
@@ -196,9 +196,7 @@ def ask(runner: Runner, questions: list[Question]) -> dict[Question, str]:
         # No machine is up, so no job starts. Slurm would not check a held job against the machines of its partition.
         sbatch = ["sbatch", "--parsable", "--export=NONE", "--chdir=/tmp", *question.list_options(), "--wrap=true"]
         done = runner(question.user, sbatch)
-        # Tidegate accepts a job for a type of GPU that its pool lacks, and says that it cannot run yet.
-        can_run = done.returncode == 0 and "waits until such a machine joins" not in done.stderr
-        ids[question] = done.stdout.strip() if can_run else None
+        ids[question] = done.stdout.strip() if done.returncode == 0 else None
     listed = runner(USERS[0], ["squeue", "--noheader", "--format=%i %q %l"])
     assert listed.returncode == 0, listed.stderr
     # Slurm turns no limit into a year once a QOS has been consulted.

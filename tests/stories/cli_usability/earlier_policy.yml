@@ -36,7 +36,6 @@ pools:
       provider: static
       order: people
       slurm:
-        defaults: 2
         cluster_name: lab
       limits:
         priority: 50
@@ -83,7 +82,6 @@ pools:
       provider: static
       order: people
       slurm:
-        defaults: 2
         cluster_name: lab
       limits:
         priority: 50

@@ -41,7 +41,7 @@ fn inline_commands_handle_quoting_scripts_and_variables_like_a_shell() -> Result
 #[test]
 fn submit_warns_about_likely_mistakes_in_commands_and_options() -> Result<()> {
     let cluster = TestCluster::up()?;
-    run_stdout(&cluster, r"printf '#!/bin/bash\n#SBATCH --qos=long\necho\n' > job.sh")?;
+    run_stdout(&cluster, r"printf '#!/bin/bash\n#SBATCH --hint=nomultithread\necho\n' > job.sh")?;
     let unexported =
         sh(&cluster, "RATE=1 tidegate sbatch --test-only --export=NONE --wrap 'echo RATE=$RATE'")?;
     assert_contains(&unexported.stderr, &["does not get $RATE"]);
@@ -52,7 +52,7 @@ fn submit_warns_about_likely_mistakes_in_commands_and_options() -> Result<()> {
         ("-- make '&&' make", "gets `&&` as text"),
         ("--env 'DATA=$HOME/data' -- true", "`$HOME` in the variable DATA stays text"),
         ("-- bash job.sh", "the `#SBATCH` lines of job.sh have no effect"),
-        ("job.sh", "job.sh:2:1: --qos has no effect"),
+        ("job.sh", "job.sh:2:1: --hint has no effect"),
         ("--time 30 -- true", "30 seconds"),
         ("--env NOT_EXPORTED -- true", "export it"),
         ("--array 5-1 -- true", "--array: tidegate.array: expected indices"),

@@ -94,9 +94,9 @@ fn a_job_is_built_again_if_the_cached_settings_have_changed() -> Result<()> {
 
     // The cached settings would refuse this partition without asking the server to submit.
     proxied.cluster.apply("{name: small, type: amlcompute, size: Standard_D2s_v3, max_instances: 1}")?;
-    proxied.run("TIDEGATE_SLURM_DEFAULTS=2 tidegate sbatch --hold -p small job.sh")?.succeeded()?;
+    proxied.run("tidegate sbatch --hold -p small job.sh")?.succeeded()?;
     proxied.run("tidegate pool apply --name default --set tidegate.slurm.cluster_name=new")?.succeeded()?;
-    proxied.run("TIDEGATE_SLURM_DEFAULTS=2 tidegate sbatch --hold --clusters new job.sh")?.succeeded()?;
+    proxied.run("tidegate sbatch --hold --clusters new job.sh")?.succeeded()?;
     Ok(())
 }
 

@@ -7,6 +7,8 @@ use super::{assert_contains, run_stdout, sh};
 
 const LINKS: &str = r#"mkdir -p ../bin; PATH=$PWD/../bin:$PATH
     for name in sbatch squeue sacct scancel sinfo scontrol srun salloc sshare sacctmgr; do ln -sf "$(command -v tidegate)" ../bin/$name; done"#;
+/// A pool in which a job can have two nodes.
+const PAIR: &str = "{type: amlcompute, name: pair, size: Standard_D2s_v3, max_instances: 2}";
 const EXAMPLES: &str = concat!("EXAMPLES=", env!("CARGO_MANIFEST_DIR"), "/../examples/slurm");
 
 #[test]
@@ -97,7 +99,7 @@ esac
 fn a_copied_work_directory_survives_requeues_and_merges_files_of_all_nodes() -> Result<()> {
     let cluster = TestCluster::up()?;
     cluster.home().write("project/job.sh", REQUEUES)?;
-    let lines = "echo code > step; tidegate submit job.sh -n again --wait >&2; tidegate download again >&2
+    let lines = "echo code > step; tidegate submit job.sh --set tidegate.distinct_machines=false -n again --wait >&2; tidegate download again >&2
         cat again/history again/shard-*";
     assert_eq!(run_stdout(&cluster, lines)?, "0: code\n1: 0 0.0 1.0 lock\n2: 1 0.1 1.1\n0.2\n1.2\n");
     Ok(())
@@ -108,10 +110,11 @@ fn the_signal_option_tracks_the_time_limit_and_reaches_the_script_or_its_tasks()
     let cluster = TestCluster::up()?;
     let task = "sleep 1000 & trap 'kill $! && echo signal; exit 0' USR1; echo > begun; wait";
     cluster.home().write("project/task.sh", task)?;
+    cluster.apply(PAIR)?;
     let lines = r#"mkfifo begun; exec 3<>begun
         finish() { tidegate run set $job time=601s >&2; tidegate run wait $job >&2; cat slurm-$job.out; }
         job=$(tidegate sbatch --parsable -t 60 --signal=B:USR1@600 task.sh); read -u 3; finish
-        job=$(tidegate sbatch --parsable -t 60 --signal=SIGUSR1@600 -N2 --wrap 'srun sh task.sh; echo end')
+        job=$(tidegate sbatch --parsable -t 60 --signal=SIGUSR1@600 -p pair -N2 --wrap 'srun sh task.sh; echo end')
         read -u 3; read -u 3; finish"#;
     assert_eq!(run_stdout(&cluster, lines)?, "signal\nsignal\nsignal\nend\n");
     Ok(())
@@ -126,17 +129,17 @@ fn slurm_command_symlinks_support_submitit_and_snakemake_and_refuse_the_rest() -
           sacct -o JobID,State,NodeList --parsable2 -j $array -j 1
           sacct -X --parsable2 --clusters all --noheader --format=JobIdRaw,State --starttime 2020-01-01T10:00 --endtime now --name flow
           squeue '--format=%i|%T' --states=all --noheader --name flow
-          squeue -h --me -o '%.6j %t'; sacct -nP -s F -o ExitCode; sacct -j $failed.0 --format=Reason --noheader; sinfo -o %P
+          squeue -h --me -o '%.6j %t'; sacct -XnP -s F -o ExitCode; sacct -j $failed.0 --format=Reason --noheader; sinfo -o %P
         } | sed "s/$array/A/; s/$failed/F/""#;
     let flow = "F|FAILED\nA_3|PENDING\nA_5|CANCELLED\n";
     let tasks = "JobID|State|NodeList\nA_3|PENDING|None assigned\nA_5|CANCELLED|None assigned\n";
     let expected = format!("{tasks}{flow}{flow}  flow PD\n flow2 PD\n3:0\nPARTITION\ndefault*\n");
     assert_contains(&run_stdout(&cluster, &format!("{LINKS}\n{lines}"))?, &[&expected]);
     let lines = "tidegate submit -n other --set tidegate.hold=true -- true >&2; scancel -u admin -n flow2
-        squeue -ho '%j %R'; scancel --me; squeue -ho %j; SBATCH_QOS=long sbatch --test-only --wrap true >&2";
+        squeue -ho '%j %R'; scancel --me; squeue -ho %j";
     let output = sh(&cluster, &format!("{LINKS}\n{lines}"))?.succeeded()?;
     assert_eq!(output.stdout, "flow (JobHeldUser)\nother (JobHeldUser)\nother\n");
-    assert_contains(&output.stderr, &["other is no batch script", "$SBATCH_QOS has no effect"]);
+    assert_contains(&output.stderr, &["other is no batch script"]);
     for (line, named) in [
         ("squeue --yaml", "`--yaml`"),
         ("squeue -O Colour", "`Colour`"),
@@ -171,7 +174,7 @@ fn a_script_token_can_query_and_submit_but_controls_only_its_owners_scripts() ->
         export THEIRS=$(TIDEGATE_TOKEN=$ann sbatch --parsable --hold --wrap true)
         tidegate submit -n notebook --set tidegate.hold=true -- true >&2
         first=$(sbatch --parsable --wait job.sh || true); tidegate run wait $(cat next) >&2
-        grep -v CANCELLED out; sacct -nP -j $first,$(cat next) -o State
+        grep -v CANCELLED out; sacct -XnP -j $first,$(cat next) -o State
         test $THEIRS -lt $first -a $first -lt $(cat next)
         tidegate submit --stream -- 'TIDEGATE_SERVER=$TIDEGATE_RUN_API TIDEGATE_TOKEN=$TIDEGATE_RUN_TOKEN tidegate list || echo "no list"'"#;
     let expected = "Command=/job.sh\nRUNNING 10:00\ndefault\nnot a notebook\nnot the job of another\nonly scripts\n\
@@ -185,7 +188,7 @@ fn srun_creates_a_job_and_scancel_signals_an_array_task_by_its_job_id() -> Resul
     let cluster = TestCluster::up()?;
     let task = "trap 'kill $!; echo signal; exit 0' USR1; sleep 1000 & echo $SLURM_JOB_ID > started; wait";
     cluster.home().write("project/task.sh", task)?;
-    let lines = r#"echo input | srun -J step --label sh -c 'cat; exit 7' || echo "code $?"; sacct -nP --name step -o State,ExitCode
+    let lines = r#"echo input | srun -J step --label sh -c 'cat; exit 7' || echo "code $?"; sacct -XnP --name step -o State,ExitCode
         mkfifo started; exec 3<>started
         array=$(sbatch --parsable -a 4,9%1 -o out task.sh); read -u 3 own
         squeue -h -j $own -o '%K %T'; scancel ${array}_9; scancel --batch --signal USR1 $own
@@ -199,16 +202,16 @@ fn srun_creates_a_job_and_scancel_signals_an_array_task_by_its_job_id() -> Resul
 #[test]
 fn singleton_aftercorr_and_array_task_dependencies_are_honoured() -> Result<()> {
     let cluster = TestCluster::up()?;
+    cluster.apply(PAIR)?;
     let lines = r#"first=$(sbatch --parsable -J long --hold --wrap true); next=$(sbatch --parsable -J long -d singleton --wrap true)
         squeue -h -j $next -o %E | sed "s/$first/FIRST/"; scancel $next $first
         made=$(sbatch --parsable --hold -a 1-3 --wrap '[ $SLURM_ARRAY_TASK_ID != 2 ]')
         used=$(sbatch --parsable -a 1-3 -d aftercorr:$made --wrap true); scontrol release $made
-        sbatch -Q --wait -d afterany:$used,afterok:${made}_3,after:$made --wrap true; sacct -nP -j $used -o JobID,State | sed "s/$used/U/"
-        sbatch -Q --wait -N2 -a 4,5%1 -o out --open-mode=append --wrap 'srun printenv SLURM_ARRAY_TASK_ID; exit $SLURM_ARRAY_TASK_ID' \
+        sbatch -Q --wait -d afterany:$used,afterok:${made}_3,after:$made --wrap true; sacct -XnP -j $used -o JobID,State | sed "s/$used/U/"
+        sbatch -Q --wait -p pair -N2 -a 4,5%1 -o out --open-mode=append --wrap 'srun printenv SLURM_ARRAY_TASK_ID; exit $SLURM_ARRAY_TASK_ID' \
           || echo "code $?"
-        xargs < out"#;
-    let expected =
-        "afterany:FIRST(unfulfilled)\nU_1|COMPLETED\nU_2|CANCELLED\nU_3|COMPLETED\ncode 5\n4 4 5 5\n";
+        xargs < out; sbatch -Q --wait -a 1-2 -d aftercorr:$made --wrap true || echo incomplete"#;
+    let expected = "afterany:FIRST(unfulfilled)\nU_1|COMPLETED\nU_2|CANCELLED\nU_3|COMPLETED\ncode 5\n4 4 5 5\nincomplete\n";
     assert_eq!(run_stdout(&cluster, &format!("{LINKS}\n{lines}"))?, expected);
     Ok(())
 }
@@ -216,11 +219,11 @@ fn singleton_aftercorr_and_array_task_dependencies_are_honoured() -> Result<()> 
 #[test]
 fn a_script_keeps_its_text_umask_and_ulimits_and_logs_its_cancellation() -> Result<()> {
     let cluster = TestCluster::up()?;
-    let script = "#!/bin/bash\n#SBATCH --wait -Q -o out -A lab\necho '${{name}}' $(umask) $(ulimit -s) $SLURM_JOB_ACCOUNT\n\
+    let script = "#!/bin/bash\n#SBATCH --wait -Q -o out\necho '${{name}}' $(umask) $(ulimit -s)\n\
                   scancel $SLURM_JOB_ID; sleep 600\n";
     cluster.home().write("project/job.sh", script)?;
     let lines = "umask 027; ulimit -Ss 4321; sbatch job.sh || true; stat -c %a out; sed -E 's/JOB .* CANCELLED AT [^ ]*/CANCELLED/' out";
-    let expected = "640\n${{name}} 0027 4321 lab\nslurmstepd: error: *** CANCELLED ***\n";
+    let expected = "640\n${{name}} 0027 4321\nslurmstepd: error: *** CANCELLED ***\n";
     assert_eq!(run_stdout(&cluster, &format!("{LINKS}\n{lines}"))?, expected);
     Ok(())
 }
@@ -251,20 +254,62 @@ fn a_job_that_depends_on_a_failed_one_is_accepted_and_cancelled() -> Result<()> 
 }
 
 #[test]
-fn defaults_that_differ_from_slurm_are_reported_and_can_be_switched_to_slurms() -> Result<()> {
+fn exit_codes_limits_columns_and_variables_are_those_of_slurm() -> Result<()> {
     let cluster = TestCluster::up()?;
     let lines = r#"ulimit -Sn 100; sbatch -Q --wait -o out --wrap 'ulimit -n; kill -9 $$' || echo "code $?"
-        grep -cx 100 out || true; sacct | head -n 1 | wc -w; sinfo | head -n 1 | wc -w"#;
-    let own = sh(&cluster, &format!("{LINKS}\n{lines}"))?.succeeded()?;
-    assert_eq!(own.stdout, "code 137\n0\n5\n1\n");
-    assert_contains(
-        &own.stderr,
-        &["exits with 137", "the node's `ulimit -n`", "AllocCPUS are left out", "sinfo --all"],
-    );
-    let of_slurm =
-        sh(&cluster, &format!("{LINKS}\nexport TIDEGATE_SLURM_DEFAULTS=1\n{lines}"))?.succeeded()?;
-    assert_eq!(of_slurm.stdout, "code 1\n1\n7\n6\n");
-    assert!(!of_slurm.stderr.contains("TIDEGATE_SLURM_DEFAULTS"), "{of_slurm}");
+        head -n 1 out; sacct | head -n 1 | wc -w; sinfo | head -n 1 | wc -w
+        export SBATCH_JOB_NAME=chosen SBATCH_MEM_PER_CPU=10
+        squeue -h -o '%j %m' -j $(sbatch --parsable -H -q normal --mem=50 --wrap true)"#;
+    assert_eq!(run_stdout(&cluster, &format!("{LINKS}\n{lines}"))?, "code 1\n100\n7\n6\nchosen 50M\n");
+    Ok(())
+}
+
+#[test]
+fn what_cannot_be_given_is_refused() -> Result<()> {
+    let cluster = TestCluster::up()?;
+    for (start, reason) in [
+        ("SBATCH_GPUS=64 tidegate sbatch", "GPU"),
+        ("tidegate sbatch -C a100", "Invalid feature"),
+        ("tidegate sbatch -A typo", "Invalid account"),
+        ("tidegate sbatch --qos typo", "Invalid qos"),
+        ("tidegate sbatch -p default,typo", "Invalid partition"),
+        ("tidegate sbatch -w typo", "Invalid node name"),
+        ("tidegate sbatch --reservation typo", "reservation is invalid"),
+        ("tidegate sbatch --nice=-5", "Invalid --nice"),
+        ("tidegate sbatch --gres=mps:8", "only `gpu`"),
+        ("tidegate sbatch -L matlab", "--licenses"),
+        ("tidegate sbatch -N2", "is only this one"),
+        ("tidegate sbatch --exclusive -c 4000", "4000"),
+    ] {
+        let output = sh(&cluster, &format!("{start} --hold --wrap true || echo refused"))?.succeeded()?;
+        assert!(output.stdout == "refused\n" && output.stderr.contains(reason), "{output}");
+    }
+    assert_eq!(cluster.json(["status"])?["open_runs"], 0);
+    Ok(())
+}
+
+#[test]
+fn the_nodes_of_a_script_are_whole_vms_and_its_memory_can_raise_its_cpus() -> Result<()> {
+    let cluster = TestCluster::up()?;
+    cluster.apply(PAIR)?;
+    let lines = r#"sbatch -Q --wait -p pair -N2 -o out --wrap 'srun printenv TIDEGATE_NODE'; sort -u out | wc -l
+        tidegate pool apply --name pair --set tidegate.limits.memory_per_cpu=1Gi >&2
+        squeue -h -o %C -j $(sbatch --parsable -H -p pair --mem=1500M --wrap true)"#;
+    assert_eq!(run_stdout(&cluster, &format!("{LINKS}\n{lines}"))?, "2\n2\n");
+    Ok(())
+}
+
+#[test]
+fn a_script_that_would_lose_its_output_or_miss_its_files_does_not_complete() -> Result<()> {
+    let cluster = TestCluster::up()?;
+    let lines = r#"touch file; sbatch -Q --wait -o file/out --wrap true || echo unopened
+        sbatch -Q --wait -o /dev/full --wrap 'echo result' || echo unwritten
+        TIDEGATE_TOKEN=$(tidegate user create ann); export TIDEGATE_TOKEN
+        first=$(sbatch --parsable --wait --wrap 'touch ~/result') || tidegate logs $first >&2
+        sbatch -d afterany:$first --wrap 'cat result' || echo unchained"#;
+    let output = sh(&cluster, &format!("{LINKS}\n{lines}"))?.succeeded()?;
+    assert_eq!(output.stdout, "unopened\nunwritten\nunchained\n");
+    assert_contains(&output.stderr, &["the script uses the home directory", "files of the jobs before it"]);
     Ok(())
 }
 
@@ -290,7 +335,7 @@ fn check_slurms_names(write_policy: &str, qos: &str) -> Result<()> {
         scontrol update JobId=$job Partition=main QOS=debug Account=nlp; list
         job=$(sbatch --parsable --reservation=night --wrap true); list
         sbatch -p main -A seg --wrap true || echo "code $?"
-        TIDEGATE_SLURM_DEFAULTS=1 sbatch -H -p main -A seg --wrap true > ../joined 2>&1
+        sbatch -H -p main --hint=nomultithread --wrap true > ../joined 2>&1
         job=$(awk 'NR == 1 { print $4 }' ../joined); list; test $job = $(awk 'END { print $NF }' ../joined)
         sacctmgr -nP show account vision format=GrpTRES; sshare -nPU -o Account"#;
     let expected = format!(
@@ -302,10 +347,10 @@ fn check_slurms_names(write_policy: &str, qos: &str) -> Result<()> {
 }
 
 #[test]
-fn a_users_script_submits_another_under_slurms_defaults() -> Result<()> {
+fn a_users_script_submits_another() -> Result<()> {
     let cluster = TestCluster::up()?;
     let lines = r#"ann=$(tidegate user create ann --role contributor -o json | python3 -c 'import json, sys; print(json.load(sys.stdin)["token"])')
-        export TIDEGATE_TOKEN=$ann TIDEGATE_SLURM_DEFAULTS=2
+        export TIDEGATE_TOKEN=$ann
         sbatch -Q --wait --wrap 'sbatch -H -J inner --wrap true'; squeue -h -n inner -o '%u %T'"#;
     assert_eq!(run_stdout(&cluster, &format!("{LINKS}\n{lines}"))?, "ann PENDING\n");
     Ok(())
@@ -329,7 +374,7 @@ fn a_script_falls_back_only_to_the_saved_login_of_an_unrestricted_owner() -> Res
 #[test]
 fn a_running_job_is_requeued_from_outside_and_its_failed_step_is_listed() -> Result<()> {
     let cluster = TestCluster::up()?;
-    let lines = r#"export TIDEGATE_SLURM_DEFAULTS=2; mkfifo started; exec 3<>started
+    let lines = r#"mkfifo started; exec 3<>started
         job=$(sbatch --parsable -o out --wrap '[ -n "$SLURM_RESTART_COUNT" ] || { echo > started; sleep 600; }; srun false; nproc')
         read -u 3; until scontrol requeue $job; do sleep 0.2; done; tidegate run wait $job >&2
         tail -n 1 out; sacct -DnP -j $job -o JobID,State,AveRSS | sed "s/$job/J/""#;
@@ -341,7 +386,7 @@ fn a_running_job_is_requeued_from_outside_and_its_failed_step_is_listed() -> Res
 #[test]
 fn srun_prints_the_same_version_inside_a_job() -> Result<()> {
     let cluster = TestCluster::up()?;
-    let lines = "export TIDEGATE_SLURM_DEFAULTS=2; srun -V
+    let lines = "srun -V
         sbatch --wait -o out --wrap 'srun --version; srun echo a --version' >&2; cat out";
     let expected = "slurm 22.05.8\nslurm 22.05.8\na --version\n";
     assert_eq!(run_stdout(&cluster, &format!("{LINKS}\n{lines}"))?, expected);

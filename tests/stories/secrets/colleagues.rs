@@ -32,7 +32,7 @@ fn values_from_the_shell_are_private_and_credentials_among_them_masked() -> Resu
     let lines = r#"export MY_TOKEN=hers-$((6 * 7)) COLOUR=blue-$((6 * 7))
         for try in first again; do as $ann submit --name typed --wait --env MY_TOKEN --env COLOUR -- sh job.sh >&2; done
         listed=$(as $ann sbatch --parsable --wait --export=MY_TOKEN,COLOUR --output=/dev/null job.sh)
-        whole=$(as $ann sbatch --parsable --wait --output=$HOME/whole job.sh)
+        whole=$(as $ann sbatch --parsable --wait --output=whole job.sh)
         as $ann submit --like typed --name copy --wait >&2
         for run in typed $listed $whole copy; do as $ben show $run -o json | grep -c -e $MY_TOKEN -e $COLOUR || true; done
         as $ann show typed -o json | grep -c $COLOUR

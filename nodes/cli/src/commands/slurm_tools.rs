@@ -34,9 +34,7 @@ pub(crate) use machines::SlurmCluster;
 pub(crate) use policy::{apply_nice, find_class, list_partition_machines};
 use std::ffi::OsString;
 use std::path::Path;
-use std::sync::Mutex;
-use tidegate_os::env_vars::{TIDEGATE_RUN, TIDEGATE_SLURM_DEFAULTS};
-use tidegate_os::locked;
+use tidegate_os::env_vars::TIDEGATE_RUN;
 
 /// The job property that holds the script's path, as it was given to `sbatch`.
 pub(crate) const SCRIPT_PROPERTY: &str = "slurm.script";
@@ -109,20 +107,8 @@ impl SlurmToolArgs {
     pub(crate) fn run(&self, global: &GlobalOptions) -> Result<(), CliError> {
         let (name, args) = (self.words[0].as_str(), &self.words[1..]);
         match name {
-            _ if args == ["--version"] || args == ["-V"] => {
-                // Without a server there is still a version to print.
-                drop(
-                    global
-                        .for_slurm_command()
-                        .client()
-                        .and_then(|client| SlurmCluster::open(&client.without_retries())),
-                );
-                print_line(if is_strict() {
-                    "slurm 22.05.8"
-                } else {
-                    concat!("tidegate ", env!("BUILD_VERSION"))
-                })
-            }
+            // Tools choose their options by this version.
+            _ if args == ["--version"] || args == ["-V"] => print_line("slurm 22.05.8"),
             // Inside a batch script, delegate to the job's own `srun`. The script may have put this symlink first in
             // its `PATH`.
             "srun" if is_in_batch_script() => launcher::replace_with_part("srun", args),
@@ -187,30 +173,6 @@ impl SlurmToolArgs {
             SlurmTool::Scontrol(scontrol) => scontrol.run(global),
         }
     }
-}
-
-/// The level of Slurm's defaults that an operator has chosen. It is known once a [`SlurmCluster`] has been opened.
-static CLUSTER_DEFAULTS: Mutex<Option<u64>> = Mutex::new(None);
-
-/// Forgets the operator's level of defaults, which may have come from outdated settings.
-pub(crate) fn forget_cluster_defaults() {
-    *locked(&CLUSTER_DEFAULTS) = None;
-}
-
-/// Returns how closely Slurm is followed, from 0 to 2. The user's choice overrides the operator's.
-pub(crate) fn find_defaults_level() -> u64 {
-    let own = std::env::var(TIDEGATE_SLURM_DEFAULTS).ok().and_then(|level| level.parse::<u64>().ok());
-    own.filter(|level| *level <= 2).or(*locked(&CLUSTER_DEFAULTS)).unwrap_or(0)
-}
-
-/// Returns whether Slurm's exit codes, limit on open files and default columns apply.
-pub(crate) fn wants_slurm_defaults() -> bool {
-    find_defaults_level() >= 1
-}
-
-/// Returns whether commands behave as in Slurm even where scripts for earlier releases would notice.
-pub(crate) fn is_strict() -> bool {
-    find_defaults_level() == 2
 }
 
 /// Expands lists of hosts or of job IDs, such as `gpu[1-2]` and `7_[3-4]`.

@@ -189,8 +189,6 @@ names! {
     SQUEUE_FORMAT, SACCT_FORMAT, SINFO_FORMAT;
     /// Set by `sbatch` for a job with `--no-requeue`, and for one whose `--partition` names a class.
     SLURM_NO_REQUEUE, SLURM_PARTITION_CLASS;
-    /// Set for a batch script with `TIDEGATE_SLURM_DEFAULTS=2`: its CPUs on the node, which `nproc` then reports.
+    /// Set for a batch script: its CPUs on the node, which `nproc` then reports.
     OMP_THREAD_LIMIT;
-    /// If `1` or `2`, Slurm's commands use [Slurm's defaults](slurm.md#slurms-defaults) where Tidegate's differ.
-    TIDEGATE_SLURM_DEFAULTS;
 }

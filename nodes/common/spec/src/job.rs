@@ -37,7 +37,6 @@ use std::sync::Arc;
 
 use indexmap::IndexMap;
 use serde::{Deserialize, Deserializer, Serialize};
-use tidegate_os::env_vars::TIDEGATE_SLURM_DEFAULTS;
 
 pub use container_options::{ContainerOptions, UnknownContainerOption};
 pub use distribution::{Distribution, DistributionKind};
@@ -392,12 +391,6 @@ impl CommandJob {
                 && !slurm.exclusive
                 && cpus == Some(slurm.tasks_on(0, self.instance_count()))
         })
-    }
-
-    /// Returns whether the job is a batch script that asks for level 2 of Slurm's defaults.
-    pub fn follows_slurm_strictly(&self) -> bool {
-        let level = self.environment_variables.get(TIDEGATE_SLURM_DEFAULTS);
-        self.tidegate.slurm.is_some() && level.is_some_and(|level| level.to_text() == "2")
     }
 
     /// The number of instances of the run, which is the minimum of an elastic one.

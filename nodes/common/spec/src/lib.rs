@@ -72,10 +72,10 @@ pub use import::rest::{
     ResolveRest, RestBody, RestKind, RestReading, RestReference, read_rest, rest_body, write_rest,
 };
 pub use import::slurm::{
-    GpuBinding, HostListError, LimitSignal, SPLIT_ARRAY_LIMIT, SbatchCall, SlurmDependency, SlurmOption,
-    SlurmOptionError, SlurmPolicy, SlurmPolicyError, SlurmSettings, clock_time, compress_host_list,
-    expand_host_list, format_slurm_now, is_batch_script, parse_slurm_options, resolve_begin,
-    resolve_slurm_begin, shorten_sacctmgr_names, split_exports, split_slurm_words,
+    GpuBinding, HostListError, LimitSignal, SLURM_MEMORY_OPTIONS, SPLIT_ARRAY_LIMIT, SbatchCall,
+    SlurmDependency, SlurmOption, SlurmOptionError, SlurmPolicy, SlurmPolicyError, SlurmSettings, clock_time,
+    compress_host_list, expand_host_list, format_slurm_now, is_batch_script, parse_slurm_options,
+    resolve_begin, resolve_slurm_begin, shorten_sacctmgr_names, split_exports, split_slurm_words,
 };
 pub use job::changes;
 pub use job::mltable::{TABLE_FILE, TableError, select_table_files};

@@ -6,7 +6,7 @@ mod machine_choice;
 mod partitions;
 mod script_cpus;
 
-pub(crate) use exclusive::reserve_whole_nodes;
+pub(crate) use exclusive::{needs_whole_nodes, reserve_whole_nodes};
 pub(crate) use machine_choice::{RequestedMachines, choose_machines};
 pub(crate) use partitions::choose_partitions;
-pub(crate) use script_cpus::apply_default_cpus;
+pub(crate) use script_cpus::raise_script_cpus;

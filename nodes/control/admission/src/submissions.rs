@@ -15,7 +15,8 @@ use crate::obvious_pool::{ObviousPools, PoolProbe};
 use crate::once_cache::OnceCache;
 use crate::passwords::password_warning;
 use crate::pool_fit::{
-    RequestedMachines, apply_default_cpus, choose_machines, choose_partitions, reserve_whole_nodes,
+    RequestedMachines, choose_machines, choose_partitions, needs_whole_nodes, raise_script_cpus,
+    reserve_whole_nodes,
 };
 use crate::reference::ContentReference;
 use crate::rented_sizes::RentedSizes;
@@ -331,12 +332,16 @@ impl<'a> Submissions<'a> {
     ) -> Result<(Option<Serverless>, Vec<String>), AdmissionError> {
         let controller = &self.admission.controller;
         let mut warnings = Vec::new();
-        if pinned.tidegate.slurm.as_ref().is_some_and(|slurm| slurm.exclusive) {
-            warnings.extend(Box::pin(reserve_whole_nodes(controller, submit)).await?);
+        let mut is_whole = pinned.tidegate.slurm.as_ref().is_some_and(|slurm| slurm.exclusive);
+        if machines.as_ref().is_some_and(|request| request.is_distinct) {
+            is_whole |= Box::pin(needs_whole_nodes(controller, submit)).await?;
+        }
+        if is_whole {
+            Box::pin(reserve_whole_nodes(controller, submit)).await?;
         }
         let imitated = choose_this_machine(controller, &self.lookups.machine_choices, submit).await?;
-        if pinned.has_implied_cpus() {
-            Box::pin(apply_default_cpus(controller, self.user, pinned, submit)).await?;
+        if pinned.tidegate.slurm.is_some() && !is_whole {
+            Box::pin(raise_script_cpus(controller, self.user, pinned, submit)).await?;
         }
         if let Some(request) = machines {
             let has_pool = imitated.is_none() && submit.scheduling.serverless.is_none();

@@ -43,7 +43,7 @@ fn example_scripts_print_the_same_output_as_under_slurm() -> Result<()> {
 
 #[test]
 fn srun_forwards_streams_and_signals_and_divides_cpus() -> Result<()> {
-    let output = on_cluster("tidegate convert $scripts/srun.sh > job.yml; tidegate submit job.yml --stream")?
+    let output = on_cluster("tidegate convert $scripts/srun.sh > job.yml; tidegate submit job.yml --stream --set tidegate.distinct_machines=false")?
         .ended_with(1)?;
     ensure!(
         output.stderr.contains("+ exit 9") && output.stderr.contains("the script failed first"),

@@ -64,6 +64,13 @@ enum SlurmError {
     NoRequeue,
     #[error("the file of --multi-prog has no line for task {0}; add one such as `{0} ./program`")]
     NoProgram(usize),
+    #[error(
+        "the script uses the home directory, which is {own} here and not {home}, because the job has another Unix user or \
+         works in a copy; write whole paths, or begin the script with `export HOME=DIRECTORY`"
+    )]
+    OtherHome { home: String, own: String },
+    #[error("--distribution=cyclic is not possible for an MPI program; remove it")]
+    CyclicMpi,
     #[error("no command is given")]
     NoCommand,
     #[error("a run can requeue only itself, with `scontrol requeue {0}`")]

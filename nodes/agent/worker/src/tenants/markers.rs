@@ -74,7 +74,10 @@ impl Tenants {
         }
         // Only the file server knows what its export and its access control lists allow. Other machines write there too.
         let own = directory.join(format!("{MARKER_PREFIX}{:x}", RandomState::new().hash_one(marker)));
-        File::create_new(&own).map(drop).and_then(|()| fs::remove_file(&own)).map_err(MarkerRefusal::NotWritable)
+        File::create_new(&own)
+            .map(drop)
+            .and_then(|()| fs::remove_file(&own))
+            .map_err(MarkerRefusal::NotWritable)
     }
 
     /// Returns the account that [`Tenants::find`] would give a run on a joined machine, but prepares nothing for it.

@@ -324,7 +324,6 @@ fn pool_table(pool: &PoolView) -> String {
         ("partitions", format_classes(&pool.tidegate["partitions"])),
         ("default partition", pool.tidegate["default_partition"].as_str().map(str::to_owned)),
         ("team rules", format_classes(&pool.tidegate["team_rules"])),
-        ("Slurm level", pool.tidegate["slurm"]["defaults"].as_u64().map(|level| level.to_string())),
         ("Slurm cluster", pool.tidegate["slurm"]["cluster_name"].as_str().map(str::to_owned)),
         ("headroom", (pool.headroom > 0).then(|| format!("{} more than in use", pool.headroom))),
         ("fallbacks", Some(pool.fallbacks.join(", "))),

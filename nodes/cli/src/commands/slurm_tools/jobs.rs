@@ -2,7 +2,7 @@
 
 use super::expand_lists;
 use super::machines::SlurmCluster;
-use super::record::{COMPLETED, JobRun, STATES, SlurmJob, SlurmState, split_task_name};
+use super::record::{JobRun, STATES, SlurmJob, SlurmState, split_task_name};
 use super::times::{to_seconds, to_wall};
 use crate::commands::run::list::all_pages;
 use crate::error::CliError;
@@ -175,8 +175,6 @@ pub(crate) struct JobReference {
     /// The index of the task's element, if the run has several tasks.
     pub(crate) element: Option<u32>,
     pub(crate) index: Option<u32>,
-    /// Whether the job or task has ended without completing.
-    pub(crate) has_failed: bool,
 }
 
 /// Looks up a job's ID for a dependency. The list is empty if the ID is unknown.
@@ -187,7 +185,6 @@ pub(crate) fn find_job_references(global: &GlobalOptions, id: &str) -> Result<Ve
         run: job.summary().name.clone(),
         element: job.element().filter(|_| job.summary().count > 1),
         index: job.task.as_ref().map(|task| task.index),
-        has_failed: job.is_over() && job.state() != COMPLETED,
     };
     Ok(jobs.into_iter().map(to_reference).collect())
 }

@@ -10,7 +10,6 @@ use std::collections::BTreeMap;
 use std::rc::Rc;
 use tidegate_api::{GpuView, NodeState, NodeView, PoolView};
 use tidegate_client::{Client, ClientError, NodeSelection};
-use tidegate_os::locked;
 
 /// One workspace of a cluster.
 pub(crate) struct SlurmCluster {
@@ -49,8 +48,6 @@ impl SlurmCluster {
             }
             page => page?.items,
         };
-        let levels = pools.iter().filter_map(|pool| pool.tidegate["slurm"]["defaults"].as_u64());
-        locked(&super::CLUSTER_DEFAULTS).get_or_insert(levels.max().unwrap_or(0));
         Ok(Rc::new(SlurmCluster {
             client,
             pools,

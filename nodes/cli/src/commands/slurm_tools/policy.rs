@@ -1,7 +1,7 @@
 //! The one mapping between Slurm's names and Tidegate's, for submitting, changing and listing jobs.
 //!
 //! An account is a team, a reservation is a booking, a QOS is a class, and a partition is a partition, a pool or a class. The
-//! server enforces who may use them. This module predicts its answer, so that a name from another cluster earns only a warning.
+//! server enforces who may use them. This module predicts its answer, so that a wrong name is refused in Slurm's words.
 
 use super::machines::{SlurmCluster, SlurmMachine, fetch_once};
 use serde_json::Value;

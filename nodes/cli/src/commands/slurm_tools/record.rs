@@ -5,11 +5,11 @@
 mod names;
 mod waiting;
 
+use super::SCRIPT_PROPERTY;
 use super::machines::{
     SlurmCluster, fetch_once, find_gpu_type, format_gpu_model, format_gres_prefix, name_machine,
 };
 use super::times::{now, to_seconds};
-use super::{SCRIPT_PROPERTY, is_strict};
 use crate::commands::run::list::all_pages;
 use serde_json::Value;
 use std::cell::OnceCell;
@@ -455,21 +455,18 @@ impl SlurmJob {
         Ok(attempts.into_iter().map(rewind).collect())
     }
 
-    /// Formats the allocated resources. Slurm's form also has the billing weight and the type of the GPUs.
+    /// Formats the allocated resources, with the billing weight and the type of the GPUs.
     pub(super) fn format_allocation(&self) -> Result<String, ClientError> {
         let Some(first) = self.list_nodes()?.first().copied() else { return Ok(String::new()) };
         let mut list = self.format_resources()?;
-        if is_strict() {
-            let model = self.run.cluster.fetch_nodes()?.get(first).and_then(find_gpu_type);
-            if let Some((model, each)) = model.zip(self.summary().gpus) {
-                list = list.replace(
-                    "gres/gpu=",
-                    &format!("gres/gpu:{model}={},gres/gpu=", each * f64::from(self.count_nodes())),
-                );
-            }
-            list = format!("billing={},{list}", self.count_cpus()?);
+        let model = self.run.cluster.fetch_nodes()?.get(first).and_then(find_gpu_type);
+        if let Some((model, each)) = model.zip(self.summary().gpus) {
+            list = list.replace(
+                "gres/gpu=",
+                &format!("gres/gpu:{model}={},gres/gpu=", each * f64::from(self.count_nodes())),
+            );
         }
-        Ok(list)
+        Ok(format!("billing={},{list}", self.count_cpus()?))
     }
 
     /// Returns the lines of `scontrol --details` that say which GPUs a running job has.

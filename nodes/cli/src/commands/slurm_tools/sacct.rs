@@ -6,19 +6,15 @@ use super::jobs::{JobFilter, JobHistory, SlurmClusters};
 use super::machines::SlurmCluster;
 use super::record::{CANCELLED, PENDING, SlurmJob};
 use super::times::{DAY, UNLIMITED, format_long, format_time, now, parse_time_option, to_seconds};
-use super::{is_strict, wants_slurm_defaults};
 use crate::error::CliError;
 use crate::output::{note, print_line};
 use clap::Args;
 use std::rc::Rc;
 use tidegate_client::ClientError;
-use tidegate_os::env_vars::{SACCT_FORMAT, TIDEGATE_SLURM_DEFAULTS};
+use tidegate_os::env_vars::SACCT_FORMAT;
 use tidegate_wire::run_text::FailedStep;
 
-/// The default columns of `sacct`. Slurm also prints `Account` and `AllocCPUS`, but scripts rely on the positions of
-/// these released columns.
-const DEFAULT_FORMAT: &str = "JobID,JobName,Partition,State,ExitCode";
-const SLURM_FORMAT: &str = "JobID,JobName,Partition,Account,AllocCPUS,State,ExitCode";
+const DEFAULT_FORMAT: &str = "JobID,JobName,Partition,Account,AllocCPUS,State,ExitCode";
 const BRIEF_FORMAT: &str = "JobID,State,ExitCode";
 const ABSENT: &str = "Unknown";
 /// How far before the requested period the search begins. A job that ended in the period but was submitted earlier than
@@ -27,12 +23,11 @@ const LONGEST_JOB: u64 = 31 * DAY;
 
 const FIELDS: &[NamedField<SlurmJob>] = &[
     ("JobID", -16, |job| Ok(job.id())),
-    ("JobIDRaw", -16, |job| Ok(if is_strict() { job.number() } else { job.id() })),
+    ("JobIDRaw", -16, |job| Ok(job.number())),
     ("JobName", 10, |job| Ok(job.name().to_owned())),
     ("Partition", 10, SlurmJob::find_partition),
     ("User", 9, |job| Ok(job.summary().owner.clone())),
-    // Snakemake adopts this account and verifies it with `sacctmgr`, to which users of earlier releases have no link.
-    ("Account", 10, |job| Ok(if is_strict() { job.find_team()?.unwrap_or_default() } else { "" }.to_owned())),
+    ("Account", 10, |job| Ok(job.find_team()?.unwrap_or_default().to_owned())),
     ("QOS", 10, |job| job.find_qos().map(str::to_owned)),
     ("Cluster", 10, |job| Ok(job.run.cluster.name().to_owned())),
     ("Priority", 10, |job| Ok(job.details()?.priority.to_string())),
@@ -169,7 +164,7 @@ impl SacctArgs {
         let format = match &self.format[..] {
             [] if self.long || self.batch_script => LONG_FORMAT.to_owned(),
             [] if self.brief => BRIEF_FORMAT.to_owned(),
-            [] => std::env::var(SACCT_FORMAT).unwrap_or_else(|_| choose_default_format().to_owned()),
+            [] => std::env::var(SACCT_FORMAT).unwrap_or_else(|_| DEFAULT_FORMAT.to_owned()),
             lists => lists.join(","),
         };
         let mut columns = self.style.choose_columns(&list_fields(), &format)?;
@@ -189,8 +184,6 @@ impl SacctArgs {
             });
         }
         let has = |heading: &str| columns.columns.iter().any(|column| column.heading == heading);
-        // reportseff reads memory only from steps. It asks for `AdminComment`, which no earlier release accepted.
-        let lists_steps = !self.allocations && (is_strict() || has("AdminComment"));
         let mut rows = Vec::new();
         for job in &jobs {
             for (earlier, state) in if self.duplicates { job.list_earlier_attempts()? } else { Vec::new() } {
@@ -199,7 +192,7 @@ impl SacctArgs {
                 rows.push(row);
             }
             let mut row = self.build_row(job, &columns)?;
-            let steps = if lists_steps { split_off_steps(job, &mut row)? } else { Vec::new() };
+            let steps = if self.allocations { Vec::new() } else { split_off_steps(job, &mut row)? };
             let is_named = |id: &str| self.jobs.iter().any(|list| list.split(',').any(|named| named == id));
             if is_named(&job.id()) || !is_named(&format!("{}.batch", job.id())) {
                 rows.push(row);
@@ -208,20 +201,8 @@ impl SacctArgs {
         }
         columns.print_rows(&rows, !self.style.noheader)?;
         // Tools poll `sacct`, so print a note only when this call's output differs from Slurm's.
-        let names_step = self.jobs.iter().any(|id| id.contains(".batch"));
-        if !lists_steps
-            && (names_step || !self.allocations && !jobs.is_empty() && (has("MaxRSS") || has("TotalCPU")))
-        {
-            note("sacct: steps such as JOB.batch have no lines; MaxRSS and TotalCPU are on the job's line");
-        }
         if !self.jobs.is_empty() && has("State") && jobs.iter().any(|job| job.state() == CANCELLED) {
             note("sacct: the state CANCELLED is never followed by Slurm's `by UID`");
-        }
-        if let [job] = &jobs[..]
-            && !lists_steps
-            && !self.allocations
-        {
-            list_failed_steps(job)?.iter().for_each(|step| note(format_args!("sacct: {step}")));
         }
         Ok(())
     }
@@ -320,16 +301,6 @@ fn format_step_exit(code: i32) -> String {
     if code > 128 { format!("0:{}", code - 128) } else { format!("{code}:0") }
 }
 
-fn choose_default_format() -> &'static str {
-    if wants_slurm_defaults() {
-        return SLURM_FORMAT;
-    }
-    note(format_args!(
-        "sacct: steps, Account and AllocCPUS are left out; for the columns, set {TIDEGATE_SLURM_DEFAULTS}=1"
-    ));
-    DEFAULT_FORMAT
-}
-
 fn format_cpus(job: &SlurmJob) -> Result<String, ClientError> {
     Ok(job.count_cpus()?.to_string())
 }
@@ -337,7 +308,7 @@ fn format_cpus(job: &SlurmJob) -> Result<String, ClientError> {
 fn format_cpu_time(job: &SlurmJob) -> Result<String, ClientError> {
     let millis = (JobUsage::fetch(job)?.cpu_seconds * 1000.0) as u64;
     Ok(match millis {
-        1..3_600_000 if is_strict() => {
+        1..3_600_000 => {
             format!("{:02}:{:02}.{:03}", millis / 60_000, millis / 1000 % 60, millis % 1000)
         }
         _ => format_long(millis / 1000),

@@ -8,7 +8,7 @@ use super::saved_login::call_as_owner;
 use super::scancel::{choose_entering_client, refuse_unknown_job, run_in_instances};
 use super::sinfo::format_names;
 use super::times::{UNLIMITED, format_long, format_time, now};
-use super::{expand_lists, is_strict, reservations, update};
+use super::{expand_lists, reservations, update};
 use crate::error::CliError;
 use crate::global_options::{GlobalOptions, find_calling_run, is_in_batch_script};
 use crate::output::{print_line, write_bytes};
@@ -308,14 +308,13 @@ fn describe_machines(cluster: &SlurmCluster, names: &[String]) -> Result<Vec<Vec
 fn describe_machine(machine: &SlurmMachine, name: &str, partitions: &[SlurmPartition]) -> Vec<String> {
     let (cpus, memory) = (machine.count_cpus(), machine.sum(|node| node.memory_mib));
     let (used_cpus, used_memory) = (machine.count_allocated_cpus(), machine.count_allocated_memory());
-    let model = find_gpu_type(machine.first()).filter(|_| is_strict());
+    let model = find_gpu_type(machine.first());
     let gpus = |count: u64| match &model {
         _ if count == 0 => String::new(),
         Some(model) => format!(",gres/gpu={count},gres/gpu:{model}={count}"),
         None => format!(",gres/gpu={count}"),
     };
     let own = partitions.iter().filter(|partition| partition.has_machine(machine));
-    let billing = if is_strict() { format!(",billing={cpus}") } else { String::new() };
     let mut lines = vec![
         format!("NodeName={name}"),
         format!("CPUAlloc={used_cpus} CPUEfctv={cpus} CPUTot={cpus}"),
@@ -326,7 +325,10 @@ fn describe_machine(machine: &SlurmMachine, name: &str, partitions: &[SlurmParti
         format!("RealMemory={memory} AllocMem={used_memory}"),
         format!("State={}", machine.find_state()[0].to_uppercase()),
         format!("Partitions={}", Vec::from_iter(own.map(SlurmPartition::name)).join(",")),
-        format!("CfgTRES=cpu={cpus},mem={memory}M{billing}{}", gpus(machine.sum(|node| node.gpus as u64))),
+        format!(
+            "CfgTRES=cpu={cpus},mem={memory}M,billing={cpus}{}",
+            gpus(machine.sum(|node| node.gpus as u64))
+        ),
         format!(
             "AllocTRES=cpu={used_cpus},mem={used_memory}M{}",
             gpus(machine.sum(|node| node.reserved_gpus.ceil() as u64))

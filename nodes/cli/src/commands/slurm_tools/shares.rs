@@ -231,7 +231,16 @@ impl SreportArgs {
                        format; see `tidegate usage --help`";
         let conditions = self.parse_conditions().ok_or_else(|| CliError::Usage(refusal.to_owned()))?;
         let [start, end] = ["start", "end"].map(|key| parse_time_option(conditions.get(key).copied()));
-        let [first, last] = [start?, end?.map(|end| end.saturating_sub(1))]
+        let (start, end) = (start?, end?);
+        let cuts_month = |time: &u64| !format_time(Some(*time), "").ends_with("-01T00:00:00");
+        // An end of about now cuts nothing off.
+        if start.iter().chain(end.iter().filter(|end| *end + 60 < now())).any(cuts_month) {
+            return Err(CliError::Usage(
+                "sreport: usage is kept by month, so `start` and `end` must be the first day of one"
+                    .to_owned(),
+            ));
+        }
+        let [first, last] = [start, end.map(|end| end.saturating_sub(1))]
             .map(|time| format!("{:.7}", format_time(time.or(Some(now())), "")));
         let (unit, per_hour) = match self.unit.to_lowercase().as_str() {
             "seconds" => ("Seconds", 3600.0),
@@ -266,8 +275,10 @@ impl SreportArgs {
         for (key, field) in [("user", "Login"), ("account", "Account")] {
             conditions.get(key).map_or(Ok(()), |list| keep_rows(cluster, &mut rows, field, list))?;
         }
-        // The note comes first, because a reader such as `head` can end this process.
-        note(format_args!("sreport: usage is kept by month, so this covers all of {first} to {last}"));
+        if start.is_none() {
+            // The note comes first, because a reader such as `head` can end this process.
+            note(format_args!("sreport: without `start`, this covers {first}, and not only yesterday"));
+        }
         if !self.style.noheader {
             print_line(&format!(
                 "{0:-<80}\nCluster/Account/User Utilization {first} - {last}\nUsage reported in TRES {unit}\n{0:-<80}",

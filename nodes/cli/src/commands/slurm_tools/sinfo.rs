@@ -1,11 +1,11 @@
 //! `sinfo` lists partitions, with their machines.
 
 use super::columns::{CodedField, SlurmColumns, add_empty_fields};
+use super::expand_lists;
 use super::jobs::SlurmClusters;
 use super::machines::{SlurmCluster, SlurmMachine, format_gres_prefix};
 use super::policy::SlurmPartition;
 use super::times::{format_short, print_date};
-use super::{expand_lists, is_strict, wants_slurm_defaults};
 use crate::error::CliError;
 use crate::output::note;
 use clap::Args;
@@ -103,9 +103,9 @@ pub(super) struct SinfoArgs {
     long_format: Option<String>,
     #[arg(short = 'h', long)]
     noheader: bool,
-    /// Print the machines of all pools, and not only the pools' names
-    #[arg(short, long)]
-    all: bool,
+    /// Ignored: no partition is hidden
+    #[arg(short, long = "all")]
+    _all: bool,
     /// Ignored: machines that differ always get separate lines
     #[arg(short = 'e', long = "exact")]
     _exact: bool,
@@ -136,7 +136,7 @@ impl SinfoArgs {
         }
         columns.print(&groups, !self.noheader)?;
         let is_overview = self.partition.is_empty() && !self.noheader && !self.list_reasons;
-        if is_overview && is_strict() && cluster.may_have_partition_classes() {
+        if is_overview && cluster.may_have_partition_classes() {
             note("sinfo: a class that stands for a partition is only listed if --partition names it");
         }
         Ok(())
@@ -192,18 +192,7 @@ impl SinfoArgs {
             }
             SinfoArgs { by_node: true, .. } => format!("%{node}N %.6D %.{pool}P %6t"),
             SinfoArgs { long: true, .. } => format!("%{pool}P %.5a %.10l %.6D %.11T %N"),
-            _ => std::env::var(SINFO_FORMAT).unwrap_or_else(|_| {
-                // Without options, list only the pool names, because scripts written for earlier releases rely on that
-                // output.
-                let is_plain =
-                    [&self.partition, &self.nodes, &self.states].iter().all(|list| list.is_empty());
-                if is_plain && !self.all && !wants_slurm_defaults() {
-                    note("sinfo: only partitions are listed; for their nodes, use `sinfo --all`");
-                    "%P".to_owned()
-                } else {
-                    format!("%{pool}P %.5a %.10l %.6D %.6t %N")
-                }
-            }),
+            _ => std::env::var(SINFO_FORMAT).unwrap_or_else(|_| format!("%{pool}P %.5a %.10l %.6D %.6t %N")),
         }
     }
 }
@@ -280,8 +269,7 @@ pub(super) fn format_names(machines: &[SlurmMachine]) -> String {
 }
 
 fn format_used_gpus(group: &MachineGroup) -> Result<String, ClientError> {
-    let Some(machine) = group.machines.first().filter(|machine| is_strict() && machine.first().gpus > 0.0)
-    else {
+    let Some(machine) = group.machines.first().filter(|machine| machine.first().gpus > 0.0) else {
         return group.describe(|machine| machine.format_gpus(true));
     };
     let indexes = group.cluster.format_gpu_indexes(&|gpu| {

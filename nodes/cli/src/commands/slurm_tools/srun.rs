@@ -33,6 +33,7 @@ const STEP_OPTIONS: &str = "label input output error open-mode kill-on-bad-exit 
 const OWN_OPTIONS: [&str; 5] = ["no-shell", "pty", "jobid", "quiet", "verbose"];
 /// The options of `sbatch` that make no sense for a command that waits.
 const BATCH_OPTIONS: [&str; 4] = ["array", "wrap", "parsable", "test-only"];
+const SHELLS: [&str; 7] = ["bash", "sh", "zsh", "fish", "csh", "tcsh", "ksh"];
 /// The user is told about a job that waits longer than this.
 const QUIET_WAIT: Duration = Duration::from_secs(2);
 /// The exit code of a command that was killed when its run ended.
@@ -63,6 +64,7 @@ pub(super) fn run(tool: &str, args: &[String], global: &GlobalOptions) -> Result
     if let Some(name) = BATCH_OPTIONS.iter().find(|name| call.find_option(name).is_some()) {
         return Err(CliError::Usage(format!("{tool}: --{name} is an option of `sbatch`")));
     }
+    call.check_terminal_tasks()?;
     let cluster = SlurmCluster::connect(global)?;
     let client = &find_saved_login(&cluster.client).unwrap_or_else(|| cluster.client.clone());
     if find_calling_run(client).is_some() {
@@ -92,6 +94,25 @@ pub(super) fn run(tool: &str, args: &[String], global: &GlobalOptions) -> Result
 impl SrunCall<'_> {
     fn find_option(&self, name: &str) -> Option<&str> {
         self.options.iter().rfind(|option| option.name == name).map(|option| option.value.as_str())
+    }
+
+    /// Refuses `srun --pty` with several tasks, of which only the first would start. The others of a shell would end at once.
+    fn check_terminal_tasks(&self) -> Result<(), CliError> {
+        let has_terminal =
+            self.tool == "srun" && self.find_option("pty").is_some() && io::stdin().is_terminal();
+        let has_several = ["ntasks", "ntasks-per-node", "nodes"]
+            .iter()
+            .any(|name| self.find_option(name).is_some_and(|count| count != "1"));
+        let is_shell = matches!(self.command, [program, options @ ..]
+            if SHELLS.contains(&program.rsplit('/').next().unwrap_or_default())
+                && options.iter().all(|option| option.starts_with('-')));
+        if has_terminal && has_several && !is_shell {
+            return Err(CliError::Usage(
+                "srun: with --pty, only a shell can have several tasks; remove --pty, or use `salloc`"
+                    .to_owned(),
+            ));
+        }
+        Ok(())
     }
 
     fn inform(&self, text: std::fmt::Arguments<'_>) {
@@ -133,6 +154,8 @@ impl SrunCall<'_> {
             (TIDEGATE_WORKSPACE, workspace),
         ];
         sbatch.envs(choice.into_iter().filter_map(|(name, value)| Some((name, value.as_ref()?))));
+        // This process must get the ID of a single job at once.
+        sbatch.env_remove("SBATCH_WAIT").env_remove("SBATCH_ARRAY_INX");
         // Capture stderr: without a terminal, `sbatch` prints warnings and errors but no hints about the log, which
         // stays empty here.
         let output = sbatch.stdin(Stdio::null()).output().context("cannot start `tidegate sbatch`")?;
@@ -189,10 +212,6 @@ impl SrunCall<'_> {
                 self.format_options(|name| part == "join" || is_step_option(name) || name == "overcommit"),
             );
             command.push("--".to_owned());
-        } else if self.tool == "srun"
-            && ["ntasks", "nodes"].iter().any(|name| self.find_option(name).is_some_and(|count| count != "1"))
-        {
-            note("srun: warning: with --pty, only the first task is started");
         }
         command.extend_from_slice(self.command);
         let has_terminal =

@@ -1,7 +1,7 @@
 //! Times and durations as Slurm's commands read and print them. Times are seconds since 1970.
 
 use crate::error::CliError;
-use crate::output::{note, print_line};
+use crate::output::print_line;
 use std::sync::LazyLock;
 use std::time::{SystemTime, UNIX_EPOCH};
 use tidegate_api::Timestamp;
@@ -52,24 +52,13 @@ pub(super) fn print_date() -> Result<(), CliError> {
     print_line(&ZONE.format_time(to_wall(now())))
 }
 
-/// Parses a time of `sacct`. `now-2hours` lies in the past, and a time of day is today's in the user's zone.
-///
-/// `YYYY-MM-DD[THH:MM[:SS]]` is in UTC, because that is its released meaning, unless Slurm is followed strictly.
+/// Parses a time of `sacct`. `now-2hours` lies in the past, a time of day is today's, and all are in the user's zone.
 pub(super) fn parse_time(text: &str) -> Result<u64, LocalTimeError> {
     let padding = "YYYY-MM-DDT00:00:00Z".get(text.len()..).unwrap_or_default();
     let now = now();
     let parse = |text: &str| ZONE.parse_time(text, to_wall(now)).map(|time| time.0 / 1_000_000);
-    if let Some(in_utc) = to_seconds(Some(&Timestamp(format!("{text}{padding}")))) {
-        let local = parse(text);
-        if super::is_strict() {
-            return local;
-        }
-        if local.is_ok_and(|local| local != in_utc) {
-            note(format_args!(
-                "{text} is read as UTC; for local time as in Slurm, set TIDEGATE_SLURM_DEFAULTS=2"
-            ));
-        }
-        return Ok(in_utc);
+    if to_seconds(Some(&Timestamp(format!("{text}{padding}")))).is_some() {
+        return parse(text);
     }
     let dated = add_past_year(text, &format_time(Some(now), "")).unwrap_or_else(|| text.to_owned());
     let parse_slurm_date = |_| Ok(to_seconds(Some(&Timestamp(resolve_slurm_begin(&dated)?))).unwrap_or(now));
@@ -115,8 +104,8 @@ mod tests {
     }
 
     #[test]
-    fn slurm_dates_are_parsed_as_utc() {
-        assert_eq!(parse_time("2027-01-15T08:00"), Ok(1_800_000_000));
+    fn dates_are_read_in_the_zone_in_which_they_are_printed() {
+        assert_eq!(format_time(parse_time("2027-01-15T08:00").ok(), ""), "2027-01-15T08:00:00");
         assert!(parse_time("now-1day").unwrap() + DAY <= now() && parse_time("soon").is_err());
     }
 }

@@ -21,7 +21,7 @@ pub(super) use split_array::SplitArray;
 
 use super::sending::{ScriptConnection, try_with_cache};
 use super::{JobSource, SubmitArgs};
-use crate::commands::slurm_tools::{SCRIPT_PROPERTY, SlurmCluster, is_strict};
+use crate::commands::slurm_tools::{SCRIPT_PROPERTY, SlurmCluster};
 use crate::error::CliError;
 use crate::global_options::GlobalOptions;
 use crate::output::{OutputFormat, hold_notes, note_at_once, release_notes};
@@ -71,7 +71,7 @@ impl SbatchArgs {
         release_notes();
         match result {
             // Slurm exits with 1 if it rejects a job.
-            Err(error) if error.refusal().is_some() && is_strict() => {
+            Err(error) if error.refusal().is_some() => {
                 error.print_in(global.workspace.as_deref());
                 Err(CliError::Reported(1))
             }
@@ -86,6 +86,7 @@ impl SbatchArgs {
         let mut call = SbatchCall { options, arguments, is_sbatch: true, ..SbatchCall::default() };
         let (source, name) = read_script(&mut call, rest.first())?;
         let text = source.text.as_str();
+        option_variables::add_options(&mut call, text)?;
         // Convert the script before connecting, so that its errors are reported even without a server.
         let as_written = call.convert_text(text, name)?;
         let is_dry_run = call.find_option(text, "test-only")?.is_some();
@@ -114,7 +115,7 @@ impl ReadScript<'_> {
         let text = self.source.text.as_str();
         let name = self.name;
         let mut call = self.call.clone();
-        let mut as_written = self.as_written.clone();
+        let as_written = &self.as_written;
         let has = |name: &str| call.find_option(text, name).map(|value| value.is_some());
         let is_parsable = has("parsable")?;
         let mut submit = SubmitArgs {
@@ -126,26 +127,22 @@ impl ReadScript<'_> {
             ..SubmitArgs::default()
         };
         let cluster = SlurmCluster::open(client)?;
-        let of_variables = option_variables::read_options();
-        if !of_variables.is_empty() {
-            // As in Slurm, the command line overrides the variables, and both override the script.
-            call.options.splice(..0, of_variables);
-            as_written = call.convert_text(text, name)?;
-        }
         let names = names::resolve_names(&mut call, text, None, &cluster)?;
         if let Some(name) = &names.cluster {
             submit.after_name = if is_parsable { format!(";{name}") } else { format!(" on cluster {name}") };
         }
-        let dependencies = resolve_dependencies(&mut call, &as_written, global)?;
+        let is_chained = call.find_option(text, "dependency")?.is_some_and(|list| !list.is_empty());
+        let dependencies = resolve_dependencies(&mut call, as_written, global)?;
         let pool = names.pool.clone();
         let partitions = names.partitions.clone();
         if let Some(pool) = &pool {
-            spread::add_nodes(&mut call, &as_written, pool, partitions.first(), client)?;
+            spread::add_nodes(&mut call, as_written, pool, partitions.first(), client)?;
             submit.has_pool_without_rules = ["defaults", "limits", "classes", "partitions", "team_rules"]
                 .iter()
                 .all(|key| pool.tidegate[*key].is_null());
         }
-        if let Some(value) = directory::in_place(client, &as_written.keys, pool.as_ref(), &cluster.pools)? {
+        let pools = names.list_possible_pools(&cluster);
+        if let Some(value) = directory::in_place(client, &as_written.keys, &pools, is_chained)? {
             directory::warn_about_output(&as_written.keys, Path::new(&value));
             if !submit.dry_run {
                 directory::make_expected(text, Path::new(&value))?;

@@ -6,7 +6,6 @@ use super::{
     CheckedJob, SubmitArgs, active_environment, command_warnings, dry_run, outside_inputs, run_warnings,
     sbatch, taken_name,
 };
-use crate::commands::slurm_tools::forget_cluster_defaults;
 use crate::error::CliError;
 use crate::global_options::has_run_token;
 use crate::output::{OutputFormat, begin_draft, discard_draft, note, publish_draft};
@@ -51,7 +50,6 @@ pub(super) fn try_with_cache(
     if result.as_ref().is_err_and(|error| !error.is_transient()) && client.relies_on_cache() {
         discard_draft();
         client.forget_cache();
-        forget_cluster_defaults();
         return submit(&client);
     }
     publish_draft();

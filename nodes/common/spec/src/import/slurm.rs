@@ -18,7 +18,7 @@ pub use begin::{format_slurm_now, resolve_begin, resolve_slurm_begin};
 pub use dependency::SlurmDependency;
 pub use gpu_binding::GpuBinding;
 pub use host_list::{HostListError, compress_host_list, expand_host_list};
-pub use options::{SlurmOption, SlurmOptionError, parse_slurm_options};
+pub use options::{SLURM_MEMORY_OPTIONS, SlurmOption, SlurmOptionError, parse_slurm_options};
 pub use policy::{SlurmPolicy, SlurmPolicyError};
 pub(crate) use script::convert;
 pub use script::{SbatchCall, is_batch_script, split_slurm_words};

@@ -153,14 +153,13 @@ fn read_slurm_options(field: &Field<'_>) -> Result<SlurmPoolOptions, SpecError> 
     let mut options = SlurmPoolOptions::default();
     for (key, value) in field.entries()? {
         match key {
-            "defaults" => options.defaults = value.integer(0, 2)? as u8,
             "cluster_name" => {
                 let name = value.text()?;
                 tidegate_types::names::check_name("cluster", &name)
                     .map_err(|error| value.contradiction(error.to_string()))?;
                 options.cluster_name = Some(name);
             }
-            _ => return Err(value.unknown_key(key, &["defaults", "cluster_name"])),
+            _ => return Err(value.unknown_key(key, &["cluster_name"])),
         }
     }
     Ok(options)

@@ -1,5 +1,6 @@
 //! Translates Slurm's `--constraint` into labels, GPU models and names of machines.
 
+use super::machine_choice::UnmetChoice;
 use std::collections::BTreeSet;
 use tidegate_scheduler::State;
 use tidegate_scheduler::ids::{NodeId, PoolId};
@@ -12,8 +13,6 @@ pub(super) struct PoolFeatures<'a> {
     pub(super) state: &'a State,
     pub(super) pool: &'a str,
     pub(super) machines: &'a [(NodeId, &'a MachineNode)],
-    /// Whether a feature that no machine has is refused instead of ignored.
-    pub(super) is_strict: bool,
 }
 
 /// Returns the label that gives a machine a feature: `NAME=VALUE`, a value alone, or the name of a label that is `true`.
@@ -53,62 +52,65 @@ pub(super) fn require_gpu_type(
     }
 }
 
+/// A model has a number. A word without one, such as `ib` or `amd`, would match any part of a model's name.
+fn may_be_model(feature: &str) -> bool {
+    feature.contains(|c: char| c.is_ascii_digit())
+        && feature.chars().all(|c| c.is_alphanumeric() || "-_".contains(c))
+}
+
+/// Requires the GPU models that `constraint` names, in a pool whose nodes have no other features. Returns `false` if it
+/// names anything else. The models are then checked like those of `--gres`.
+pub(super) fn require_vm_model(constraint: &str, settings: &mut JobSettings) -> bool {
+    let is_possible = constraint.split('|').all(may_be_model) && !settings.require.contains_key(GPU_LABEL);
+    if is_possible {
+        settings.require.insert(GPU_LABEL.to_owned(), constraint.replace('|', ","));
+    }
+    is_possible
+}
+
 impl PoolFeatures<'_> {
-    /// A model has a number. A word without one, such as `ib` or `amd`, would match any part of a model's name.
     fn has_model(&self, node: NodeId, feature: &str) -> bool {
-        feature.contains(|c: char| c.is_ascii_digit())
-            && !self.state.select_gpus(node, Some(feature), 0).is_empty()
+        may_be_model(feature) && !self.state.select_gpus(node, Some(feature), 0).is_empty()
     }
 
     fn has_feature(&self, (node, machine): (NodeId, &MachineNode), feature: &str) -> bool {
         find_label(machine, feature).is_some() || self.has_model(node, feature)
     }
 
-    /// Adds a constraint to the settings of a run. Returns warnings about the parts that have no effect, or `None` if no machine
-    /// has all of its features.
+    /// Adds a constraint to the settings of a run with `members` nodes.
     pub(super) fn require(
         &self,
         constraint: &str,
-        has_gpus: bool,
+        (has_gpus, members): (bool, usize),
         settings: &mut JobSettings,
-    ) -> Option<Vec<String>> {
+    ) -> Result<(), UnmetChoice> {
         if constraint.contains(['(', '*']) {
-            return Some(vec![format!(
-                "--constraint={constraint:.100} has no effect here: join features with `|` and `&`, without counts or parentheses"
-            )]);
+            return Err(UnmetChoice::ComplexConstraint);
         }
-        let mut warnings = Vec::new();
         for term in constraint.split(['&', ',']).filter(|term| !term.is_empty()) {
+            let features = Vec::from_iter(term.trim_matches(['[', ']']).split('|'));
             let is_known =
-                |feature: &&str| self.machines.iter().any(|machine| self.has_feature(*machine, feature));
-            let (known, unknown): (Vec<&str>, Vec<&str>) =
-                term.trim_matches(['[', ']']).split('|').partition(is_known);
-            if known.is_empty() && self.is_strict {
-                return None;
+                |feature: &str| self.machines.iter().any(|machine| self.has_feature(*machine, feature));
+            if let Some(unknown) = features.iter().find(|feature| !is_known(feature)) {
+                return Err(UnmetChoice::UnknownFeature {
+                    pool: self.pool.to_owned(),
+                    feature: (*unknown).to_owned(),
+                });
             }
-            if !unknown.is_empty() {
-                warnings.push(format!(
-                    "--constraint={:.100} has no effect here: no machine of pool {} has such a label or GPU model",
-                    unknown.join("|"),
-                    self.pool
-                ));
-            }
-            if known.is_empty() {
-                continue;
-            }
-            let is_by_model = has_gpus && self.require_model(&known, settings);
-            if !is_by_model && !self.require_label(&known, settings) {
-                self.require_names(&known, settings)?;
+
+            let is_by_model = has_gpus && self.require_model(&features, settings);
+            if !is_by_model && !self.require_label(&features, settings) {
+                self.require_names(&features, settings).ok_or(UnmetChoice::NoMachineWithFeatures)?;
             }
             // In a Slurm constraint, brackets require the same alternative on all nodes.
-            if term.starts_with('[') && known.len() > 1 {
+            if term.starts_with('[') && features.len() > 1 {
+                if !is_by_model && members > 1 {
+                    return Err(UnmetChoice::SameAlternative);
+                }
                 settings.gpus.is_uniform |= is_by_model;
-                warnings.extend((!is_by_model).then(|| {
-                    format!("the nodes of --constraint={term:.100} may differ in which of these features they have")
-                }));
             }
         }
-        Some(warnings)
+        Ok(())
     }
 
     fn require_model(&self, features: &[&str], settings: &mut JobSettings) -> bool {

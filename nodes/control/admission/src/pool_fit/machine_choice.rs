@@ -1,9 +1,9 @@
 //! Checks a job's choice of machines against those that its pool has.
 //!
-//! A job file gets what it states. A batch script may come from another site, so it loses the names that mean nothing here, and
-//! gets distinct machines only if the pool has enough.
+//! A job file may wait for a machine that has yet to join. A batch script is refused if the pool cannot give what it names, as
+//! in Slurm.
 
-use super::features::{PoolFeatures, require_gpu_type};
+use super::features::{PoolFeatures, require_gpu_type, require_vm_model};
 use crate::error::AdmissionError;
 use crate::target_pool::{list_reachable_pools, target_pool};
 use std::cmp::Reverse;
@@ -23,27 +23,46 @@ use tidegate_spec::{CommandJob, compress_host_list};
 #[derive(Clone, Debug)]
 pub(crate) struct RequestedMachines {
     is_script: bool,
-    /// Whether unknown machines and features are refused, as in Slurm.
-    is_strict: bool,
     constraint: Option<String>,
     /// Whether the job has several instances that are to be on distinct machines.
-    is_distinct: bool,
-    /// Whether that is only the default of a batch script.
-    is_default: bool,
+    pub(crate) is_distinct: bool,
+}
+
+/// Why a pool cannot give a batch script its machines. Tools look for the words with which Slurm begins.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum UnmetChoice {
+    #[error(
+        "Invalid node name specified: {option} names {names}, but pool {pool} has no such machine; see `sinfo -N`"
+    )]
+    UnknownNames { option: &'static str, names: String, pool: String },
+    #[error(
+        "Invalid feature specification: no machine of pool {pool} has the label or GPU model `{feature:.100}`; \
+         `sinfo -o '%N %f'` lists the features"
+    )]
+    UnknownFeature { pool: String, feature: String },
+    #[error("Invalid feature specification: join features with `|` and `&`, without counts or parentheses")]
+    ComplexConstraint,
+    #[error("Invalid feature specification: only GPU models can be in brackets; name one of the labels")]
+    SameAlternative,
+    #[error("no machine that it may use has all features of its --constraint; `sinfo -o '%N %f'` lists them")]
+    NoMachineWithFeatures,
+    #[error(
+        "Requested node configuration is not available: it needs {members} of the machines of pool {pool}, but {count} suit \
+         it; `sinfo -o '%P %N %c %m %G %f'` lists them"
+    )]
+    TooFewMachines { members: usize, count: usize, pool: String },
 }
 
 impl RequestedMachines {
     /// Takes the constraint out of the job, because the core stores it as requirements. Returns `None` if the job may
     /// run anywhere.
     pub(crate) fn take(job: &mut CommandJob) -> Option<RequestedMachines> {
-        let (is_gang, is_strict) = (job.instance_count() > 1, job.follows_slurm_strictly());
+        let is_gang = job.instance_count() > 1;
         let keys = &mut job.tidegate;
         let request = RequestedMachines {
             is_script: keys.slurm.is_some(),
-            is_strict,
             constraint: keys.slurm.as_mut().and_then(|slurm| slurm.constraint.take()),
             is_distinct: is_gang && keys.distinct_machines.unwrap_or(keys.slurm.is_some()),
-            is_default: keys.distinct_machines.is_none(),
         };
         let has_names = !keys.machines.is_empty() || !keys.exclude_machines.is_empty();
         let has_gpu_type = request.is_script && keys.require.contains_key(GPU_LABEL);
@@ -70,16 +89,10 @@ pub(crate) async fn choose_machines(
     let read = move |core: &Core| {
         let state = core.state();
         let pool = target_pool(state, &workspace, pool_name.as_deref()).filter(|_| has_pool);
-        let is_possible = chooser.choose(state, pool).is_some();
-        (is_possible, chooser)
+        (chooser.choose(state, pool), chooser)
     };
-    let (is_possible, chooser) = controller.read(read).await?;
-    if !is_possible {
-        let reason = "no machine that it may use has all features of its --constraint; `tidegate node list` shows the labels";
-        let unknown_name = chooser.warnings.first().filter(|_| chooser.request.is_strict);
-        let reason = unknown_name.map_or(reason, String::as_str);
-        return Err(Refusal::BadRun { run, reason: reason.to_owned() }.into());
-    }
+    let (outcome, chooser) = controller.read(read).await?;
+    outcome.map_err(|unmet| Refusal::BadRun { run, reason: unmet.to_string() })?;
     submit.settings = chooser.settings;
     Ok(chooser.warnings)
 }
@@ -98,8 +111,7 @@ fn format_names(names: &BTreeSet<String>) -> String {
 }
 
 impl MachineChooser {
-    /// Returns `None` if no machine meets the constraint.
-    fn choose(&mut self, state: &State, pool: Option<(PoolId, &Pool)>) -> Option<()> {
+    fn choose(&mut self, state: &State, pool: Option<(PoolId, &Pool)>) -> Result<(), UnmetChoice> {
         let pool_name = pool.map_or("serverless", |(_, pool)| pool.settings.name.as_str());
         let reachable = pool.map(|(id, _)| list_reachable_pools(state, id)).unwrap_or_default();
         let is_reachable = |id: NodeId| state.node(id).is_some_and(|node| reachable.contains(&node.pool));
@@ -110,10 +122,7 @@ impl MachineChooser {
         let is_on_machines = pool.is_some_and(|(id, _)| state.machines().has_pool(id));
         // A run in a VM pool can exclude machines of a fallback pool, but cannot require them.
         let choices = if is_on_machines { machines.as_slice() } else { &[] };
-        self.check_names(pool_name, choices, &machines);
-        if self.request.is_strict && !self.warnings.is_empty() {
-            return None;
-        }
+        self.check_names(pool_name, choices, &machines)?;
         // If `--nodelist` has fewer names than the job has nodes, the job must include those machines, but its other
         // nodes are unrestricted.
         let is_short = self.request.is_script && self.settings.machines.only.len() < self.members;
@@ -126,37 +135,37 @@ impl MachineChooser {
         }
         if let Some(constraint) = self.request.constraint.take() {
             let has_gpus = !matches!(self.need, Need::Part(part) if part.gpu_milli == 0);
-            let features =
-                PoolFeatures { state, pool: pool_name, machines: choices, is_strict: self.request.is_strict };
-            self.warnings.extend(features.require(&constraint, has_gpus, &mut self.settings)?);
-        }
-        if let Some(pool) = pool.filter(|_| !listed.is_empty()) {
-            self.complete_list(state, pool, choices, listed);
-        }
-        let is_elastic_script = self.request.is_default && self.settings.elasticity.is_some();
-        if self.request.is_distinct && self.need != Need::WholeNode && !is_elastic_script {
-            match pool {
-                Some((id, pool)) if is_on_machines => self.keep_apart(state, (id, pool), &machines),
-                pool => self.prefer_apart(pool.map(|(_, pool)| pool)),
+            let may_name_model = has_gpus && pool.is_some() && !is_on_machines;
+            if !(may_name_model && require_vm_model(&constraint, &mut self.settings)) {
+                let features = PoolFeatures { state, pool: pool_name, machines: choices };
+                features.require(&constraint, (has_gpus, self.members), &mut self.settings)?;
             }
         }
+        if let Some(pool) = pool.filter(|_| is_on_machines) {
+            if !listed.is_empty() {
+                self.complete_list(state, pool, choices, listed)?;
+            }
+            self.count_machines(state, pool, choices)?;
+        }
+        self.settings.machines.is_distinct =
+            self.request.is_distinct && self.need != Need::WholeNode && pool.is_some();
         if pool.is_none() {
             self.settings.machines.except.clear();
         }
-        Some(())
+        Ok(())
     }
 
-    /// Warns of names that no machine has. `choices` may be named to use them, and `machines` to avoid them.
+    /// Reports names that no machine has. `choices` may be named to use them, and `machines` to avoid them.
     fn check_names(
         &mut self,
         pool: &str,
         choices: &[(NodeId, &MachineNode)],
         machines: &[(NodeId, &MachineNode)],
-    ) {
-        let (is_script, choice) = (self.request.is_script, &mut self.settings.machines);
+    ) -> Result<(), UnmetChoice> {
+        let (is_script, choice) = (self.request.is_script, &self.settings.machines);
         let lists = [
-            (&mut choice.only, choices, "--nodelist", "machines"),
-            (&mut choice.except, machines, "--exclude", "exclude_machines"),
+            (&choice.only, choices, "--nodelist", "machines"),
+            (&choice.except, machines, "--exclude", "exclude_machines"),
         ];
         for (names, machines, option, key) in lists {
             let known: BTreeSet<&str> = machines.iter().map(|(_, machine)| &*machine.name).collect();
@@ -165,15 +174,13 @@ impl MachineChooser {
             if unknown.is_empty() {
                 continue;
             }
-            let list = format_names(&unknown);
-            self.warnings.push(if is_script {
-                names.retain(|name| !unknown.contains(name));
-                format!("{option}={list} has no effect here: pool {pool} has no such machine")
-            } else {
-                format!(
-                    "`{key}` names {list}, but pool {pool} has no such machine yet; see `tidegate node list`"
-                )
-            });
+            let names = format_names(&unknown);
+            if is_script {
+                return Err(UnmetChoice::UnknownNames { option, names, pool: pool.to_owned() });
+            }
+            self.warnings.push(format!(
+                "`{key}` names {names}, but pool {pool} has no such machine yet; see `tidegate node list`"
+            ));
         }
         if choice.has_names()
             && !choices.is_empty()
@@ -183,35 +190,33 @@ impl MachineChooser {
                 "the run may use no machine of pool {pool}, so it waits until another one joins"
             ));
         }
+        Ok(())
     }
 
-    /// Returns whether a machine is in a partition that the job may get, if its pool has any.
-    fn is_in_partition(&self, state: &State, node: NodeId, machine: &str) -> bool {
-        let Some(options) = state.node(node).and_then(|node| state.find_pool_options(node.pool)) else {
-            return true;
-        };
+    /// Returns the machines of each partition that the job may get in `pool`. An empty set stands for the whole pool.
+    fn list_partitions<'a>(&self, state: &'a State, pool: PoolId) -> Vec<&'a BTreeSet<String>> {
+        let Some(options) = state.find_pool_options(pool) else { return Vec::new() };
         let named = self.settings.list_named_partitions();
         let names = if named.is_empty() { options.default_partition.as_slice() } else { named };
-        let mut partitions = names.iter().filter_map(|name| options.partitions.get(name));
-        names.is_empty() || partitions.any(|one| one.machines.is_empty() || one.machines.contains(machine))
+        names.iter().filter_map(|name| options.partitions.get(name)).map(|one| &one.machines).collect()
     }
 
+    /// Returns whether a machine could hold one instance if it were up and empty.
     fn is_suitable(&self, state: &State, pool: &Pool, (id, machine): (NodeId, &MachineNode)) -> bool {
         let JobSettings { require, gpus, machines, least_machine, .. } = &self.settings;
-        let Some(capacity) = state.node(id).filter(|node| node.is_ready()).map(|node| node.capacity(pool))
-        else {
-            return false;
-        };
-        let need = self.need.on(capacity);
-        let matching = state.select_gpus(id, require.get(GPU_LABEL).map(String::as_str), gpus.min_memory_mib);
+        let Some(node) = state.node(id) else { return false };
+        let capacity = node.capacity(pool);
+        let need = self.need.on(&least_machine.as_deref().copied().unwrap_or_default());
+        let model = require.get(GPU_LABEL).map(String::as_str);
+        let has_gpus = (model.is_none() && gpus.min_memory_mib == 0)
+            || state.select_gpus(id, model, gpus.min_memory_mib).count()
+                >= need.gpu_milli.div_ceil(1000) as usize;
         machines.allows(Some(&*machine.name))
-            && self.is_in_partition(state, id, &machine.name)
             && capacity.fits(&need)
-            && least_machine.as_ref().is_none_or(|min| capacity.fits(min))
             && require
                 .iter()
                 .all(|(name, value)| name == GPU_LABEL || machine.labels.get(name) == Some(value))
-            && matching.count() >= need.gpu_milli.div_ceil(1000) as usize
+            && has_gpus
     }
 
     /// Adds the emptiest suitable machines to a list, so that the run needs all of them. The core cannot require only some.
@@ -221,12 +226,18 @@ impl MachineChooser {
         (id, pool): (PoolId, &Pool),
         machines: &[(NodeId, &MachineNode)],
         mut listed: BTreeSet<String>,
-    ) {
-        let suitable = machines.iter().filter(|machine| self.is_suitable(state, pool, **machine));
+    ) -> Result<(), UnmetChoice> {
+        let partitions = self.list_partitions(state, id);
+        let holds_list = |names: &&BTreeSet<String>| names.is_empty() || listed.is_subset(names);
+        let partition = partitions.into_iter().find(holds_list).filter(|names| !names.is_empty());
+        let suitable = machines.iter().filter(|machine| {
+            self.is_suitable(state, pool, **machine)
+                && partition.is_none_or(|names| names.contains(&*machine.1.name))
+        });
         let by_free_capacity: BTreeSet<_> = suitable
             .filter_map(|(node, machine)| {
-                let free = state.node(*node).filter(|node| node.pool == id)?.free;
-                Some((Reverse((free.gpu_milli, free.vcpu)), &*machine.name))
+                let node = state.node(*node).filter(|node| node.pool == id)?;
+                Some((Reverse((node.is_ready(), node.free.gpu_milli, node.free.vcpu)), &*machine.name))
             })
             .collect();
         let named = format_names(&listed);
@@ -235,44 +246,54 @@ impl MachineChooser {
                 listed.insert(name.to_owned());
             }
         }
+        if listed.len() < self.members {
+            let pool = pool.settings.name.clone();
+            return Err(UnmetChoice::TooFewMachines { members: self.members, count: listed.len(), pool });
+        }
         self.warnings.push(format!(
             "--nodelist={named} names fewer machines than the job's {} nodes, so the job is bound to {}",
             self.members,
             format_names(&listed)
         ));
         self.settings.machines.only = listed;
+        Ok(())
     }
 
-    fn keep_apart(
+    /// Checks that one partition has enough suitable machines. Those that are down or drained count, since they come back.
+    fn count_machines(
         &mut self,
         state: &State,
         (id, pool): (PoolId, &Pool),
         machines: &[(NodeId, &MachineNode)],
-    ) {
+    ) -> Result<(), UnmetChoice> {
         let own = machines.iter().filter(|(node, _)| state.node(*node).is_some_and(|node| node.pool == id));
-        let count = own.filter(|machine| self.is_suitable(state, pool, **machine)).count();
-        self.settings.machines.is_distinct = count >= self.members || !self.request.is_default;
-        if count < self.members {
-            let outcome =
-                if self.request.is_default { "some of them share a machine" } else { "it waits for more" };
-            self.warnings.push(format!(
-                "the run has {} nodes, but only {count} of the ready machines of pool {} can hold one, so {outcome}",
-                self.members, pool.settings.name
-            ));
+        let joined = BTreeSet::from_iter(own.clone().map(|(_, machine)| &*machine.name));
+        let suitable = Vec::from_iter(own.filter(|machine| self.is_suitable(state, pool, **machine)));
+        let partitions = self.list_partitions(state, id);
+        let count_in = |names: &&BTreeSet<String>| {
+            suitable.iter().filter(|(_, machine)| names.is_empty() || names.contains(&*machine.name)).count()
+        };
+        let count = partitions.iter().map(count_in).max().unwrap_or(suitable.len());
+        let members = if self.request.is_distinct { self.members } else { 1 };
+        if count >= members {
+            return Ok(());
         }
-    }
 
-    /// Renting a VM for each small instance would be expensive, so the core only prefers distinct ones that have room.
-    fn prefer_apart(&mut self, pool: Option<&Pool>) {
-        let is_one_machine = pool.is_some_and(Pool::is_this_machine);
-        let holds_several = pool.is_none_or(|pool| pool.capacity().times(&self.need.on(pool.capacity())) > 1);
-        self.settings.machines.is_distinct = pool.is_some() && holds_several && !is_one_machine;
-        if holds_several && !(is_one_machine && self.request.is_default) {
-            let advice = if self.request.is_script { "add --exclusive" } else { "ask for whole nodes" };
+        let choice = &self.settings.machines;
+        let is_awaited =
+            |name: &String| !joined.contains(name.as_str()) && choice.allows(Some(name.as_str()));
+        let may_get_more = joined.is_empty()
+            || !pool.settings.policy.fallbacks.is_empty()
+            || partitions.iter().any(|names| names.iter().any(is_awaited));
+        if self.request.is_script && !may_get_more {
+            return Err(UnmetChoice::TooFewMachines { members, count, pool: pool.settings.name.clone() });
+        }
+        if members > 1 {
             self.warnings.push(format!(
-                "several of the run's {} nodes may share a host, since its pool has no machines that joined; to prevent that, {advice}",
-                self.members
+                "the run has {members} nodes, but only {count} of the machines of pool {} can hold one, so it waits for more",
+                pool.settings.name
             ));
         }
+        Ok(())
     }
 }

@@ -1,4 +1,4 @@
-//! Gives a batch script that names GPUs but no CPUs the default of its pool, as Slurm's `DefCpuPerGPU` does.
+//! Gives a batch script more CPUs where its pool says so, as Slurm's `DefCpuPerGPU` and `MaxMemPerCPU` do.
 
 use crate::target_pool::target_pool;
 use tidegate_controller::{Controller, Stopping};
@@ -7,29 +7,37 @@ use tidegate_scheduler::command::Submit;
 use tidegate_scheduler::resources::Need;
 use tidegate_spec::CommandJob;
 
-/// Raises the CPUs of a script for which [`CommandJob::has_implied_cpus`] holds. The core would take them as stated.
-pub(crate) async fn apply_default_cpus(
+/// Raises the CPUs of a script that names GPUs but no CPUs, or more memory than its CPUs may have. The core would take them
+/// as stated.
+pub(crate) async fn raise_script_cpus(
     controller: &Controller,
     user: &str,
     job: &CommandJob,
     submit: &mut Submit,
 ) -> Result<(), Stopping> {
     let Need::Part(mut part) = submit.need else { return Ok(()) };
-    if part.gpu_milli == 0 || submit.scheduling.serverless.is_some() {
+    let takes_default = part.gpu_milli > 0 && job.has_implied_cpus();
+    if !(takes_default || part.memory_mib > 0) || submit.scheduling.serverless.is_some() {
         return Ok(());
     }
     let mut own = submit.clone();
     own.settings.owner = Some(user.to_owned());
-    let find_default = move |core: &Core| {
+    let find_rules = move |core: &Core| {
         let (id, _) = target_pool(core.state(), &own.workspace, own.pool.as_deref())?;
-        core.state().find_job_rules(id, &own).defaults.cpus_per_gpu
+        Some(core.state().find_job_rules(id, &own))
     };
-    let Some(per_gpu) = controller.read(find_default).await? else { return Ok(()) };
-    let vcpu = per_gpu.saturating_mul(part.gpu_milli).div_ceil(1000).max(part.vcpu);
-    if job.environment_variables.contains_key("SLURM_MEM_PER_CPU") {
-        part.memory_mib = (part.memory_mib / u64::from(part.vcpu.max(1))).saturating_mul(vcpu.into());
+    let Some(rules) = controller.read(find_rules).await? else { return Ok(()) };
+
+    if let Some(per_gpu) = rules.defaults.cpus_per_gpu.filter(|_| takes_default) {
+        let vcpu = per_gpu.saturating_mul(part.gpu_milli).div_ceil(1000).max(part.vcpu);
+        if job.environment_variables.contains_key("SLURM_MEM_PER_CPU") {
+            part.memory_mib = (part.memory_mib / u64::from(part.vcpu.max(1))).saturating_mul(vcpu.into());
+        }
+        part.vcpu = vcpu;
     }
-    part.vcpu = vcpu;
+    if let Some(per_cpu) = rules.limits.memory_mib_per_cpu.filter(|max| *max > 0) {
+        part.vcpu = part.vcpu.max(u32::try_from(part.memory_mib.div_ceil(per_cpu)).unwrap_or(u32::MAX));
+    }
     submit.need = Need::Part(part);
     Ok(())
 }

@@ -200,9 +200,7 @@ impl SlurmAllocation {
         let all = make_variables(of_slurm).chain(others.map(|(name, value)| (name.to_owned(), value)));
         self.variables.extend(all.filter(|(name, _)| env::var_os(name).is_none()));
         // Runs share the cores of a node instead of being bound to some, so only this variable can tell `nproc`.
-        if env::var_os(env_vars::TIDEGATE_SLURM_DEFAULTS).is_some_and(|level| level == "2") {
-            self.variables.insert(env_vars::OMP_THREAD_LIMIT.to_owned(), self.cpus().to_string());
-        }
+        self.variables.insert(env_vars::OMP_THREAD_LIMIT.to_owned(), self.cpus().to_string());
     }
 }
 

@@ -12,7 +12,7 @@ use std::{
 use futures_util::future::join_all;
 use rustix::io::ioctl_fionread;
 use tidegate_keeper::masking::SecretMask;
-use tidegate_os::env_vars::{PATH, PWD};
+use tidegate_os::env_vars::{HOME, PATH, PWD};
 use tidegate_os::search_path::shell_program;
 use tidegate_spec::looks_secret;
 use tokio::{
@@ -72,13 +72,21 @@ fn spawn(job: &SlurmAllocation) -> Result<StartedScript, SlurmError> {
         output = output.or(Some(if is_array { "slurm-%A_%a.out" } else { "slurm-%j.out" }));
     }
     let open = |pattern: Option<&str>| {
-        let file = files::create(&folder, &files::file_name(pattern?, &variables), settings.append);
-        file.inspect_err(|error| eprintln!("tidegate: {error}; the output is only in the run's log")).ok()
+        pattern
+            .map(|name| files::create(&folder, &files::file_name(name, &variables), settings.append))
+            .transpose()
     };
     let error = settings.error.as_deref().filter(|error| Some(*error) != output);
-    let output_file = open(output);
-    let error_file = open(error);
+    let output_file = open(output)?;
+    let error_file = open(error)?;
     let for_last_line = error_file.as_ref().or(output_file.as_ref()).map(File::try_clone).transpose()?;
+    if let Err(refusal) = submitter::check_home(job, variables.get(HOME).map_or("", String::as_str)) {
+        // Users of Slurm look for the reason in the output file.
+        if let Some(mut file) = for_last_line {
+            writeln!(file, "tidegate: error: {refusal}")?;
+        }
+        return Err(refusal);
+    }
     let ((stdout, to_stdout), (stderr, to_stderr)) = (io::pipe()?, io::pipe()?);
     // If stdout and stderr go to the same file, use one pipe for both to preserve the order of the lines.
     let to_stderr = if output.is_some() && error.is_none() { to_stdout.try_clone()? } else { to_stderr };
@@ -254,17 +262,20 @@ fn copy(
     mut mask: Option<SecretMask>,
 ) -> io::Result<()> {
     let mut chunk = vec![0; 64 << 10];
+    let mut failure = None;
     while let count @ 1.. = from.read(&mut chunk)? {
         log.write_all(&chunk[..count]).and_then(|()| log.flush())?;
         let Some(to) = &mut file else { continue };
         let masked = mask.as_mut().map(|mask| mask.pass(&chunk[..count]));
         if let Err(error) = to.write_all(masked.as_deref().unwrap_or(&chunk[..count])) {
-            eprintln!("tidegate: cannot write the output file: {error}; the rest is only in the run's log");
+            // Let the script finish its work, but do not call the job complete.
+            let text = format!("cannot write the output file: {error}; the rest is only in the run's log");
+            failure = Some(io::Error::new(error.kind(), text));
             file = None;
         }
     }
     if let (Some(file), Some(mask)) = (&mut file, &mut mask) {
         file.write_all(&mask.finish())?;
     }
-    Ok(())
+    failure.map_or(Ok(()), Err)
 }

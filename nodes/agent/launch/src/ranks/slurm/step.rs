@@ -21,12 +21,13 @@ use crate::ranks::{mpi, own_variables};
 /// Options that are accepted silently: every step behaves that way anyway, or Slurm too ignores them within a job.
 const AS_ALWAYS: &str = "exact exclusive unbuffered quiet verbose job-name partition account qos reservation jobid external-launcher quit-on-interrupt";
 /// Options on which no result depends.
-const WITHOUT_EFFECT: &str = "cpu-bind cpu_bind mem-bind gpu-bind hint distribution threads-per-core ntasks-per-core \
-    ntasks-per-socket cpu-freq gpu-freq gres-flags mem mem-per-cpu mem-per-gpu cpus-per-gpu whole pty no-kill propagate \
-    constraint network preserve-env comment accel-bind mem_bind tres-bind";
+const WITHOUT_EFFECT: &str = "cpu-bind cpu_bind mem-bind gpu-bind hint threads-per-core ntasks-per-core \
+    ntasks-per-socket cpu-freq gpu-freq gres-flags mem mem-per-cpu mem-per-gpu cpus-per-gpu whole pty propagate \
+    preserve-env comment accel-bind mem_bind tres-bind";
 /// The variables that set options, in the order in which they override each other.
-const DEFAULTS: [(&str, &str); 4] = [
+const DEFAULTS: [(&str, &str); 5] = [
     ("SRUN_CPUS_PER_TASK", "cpus-per-task"),
+    ("SLURM_DISTRIBUTION", "distribution"),
     ("SLURM_MPI_TYPE", "mpi"),
     ("SLURM_NTASKS_PER_GPU", "ntasks-per-gpu"),
     ("SLURM_GPU_BIND", "gpu-bind"),
@@ -113,10 +114,10 @@ impl JobStep {
         // need no MPI.
         let requested = step.is_mpi.filter(|is_mpi| !is_mpi || has_mpirun());
         step.is_mpi = requested.or_else(|| Some(uses_open_mpi(command)));
-        if step.is_cyclic && step.is_mpi == Some(true) {
-            eprintln!("srun: warning: --distribution has no effect on an MPI program in Tidegate");
-            step.is_cyclic = false;
+        if step.is_cyclic && step.is_mpi == Some(true) && step.nodes.unwrap_or(job.plan.instances()) > 1 {
+            return Err(SlurmError::CyclicMpi);
         }
+        step.is_cyclic &= step.is_mpi != Some(true);
         Ok(step)
     }
 
@@ -216,7 +217,7 @@ impl JobStep {
             }
             "ntasks-per-gpu" => self.gpu_binding = Some(GpuBinding::Single(option.count()?)),
             "gpu-bind" if let Some(binding) = option.parse_gpu_binding()? => self.gpu_binding = Some(binding),
-            "distribution" if value == "block" || value == "cyclic" => self.is_cyclic = value == "cyclic",
+            "distribution" => self.is_cyclic = option.is_cyclic()?,
             "mem" if job.find_memory().is_some() => self.memory_per_node = option.parse_mebibytes()?,
             "mem-per-cpu" if job.find_memory().is_some() => self.memory_per_cpu = option.parse_mebibytes()?,
             "multi-prog" => {

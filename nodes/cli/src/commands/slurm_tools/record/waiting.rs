@@ -1,9 +1,9 @@
 //! Why a job waits and when it is expected to start, in Slurm's words.
 
 use super::{CANCELLED, PENDING, SlurmJob};
+use crate::commands::slurm_tools::MISSED_PROPERTY;
 use crate::commands::slurm_tools::machines::fetch_once;
 use crate::commands::slurm_tools::times::now;
-use crate::commands::slurm_tools::{MISSED_PROPERTY, is_strict};
 use serde_json::Value;
 use tidegate_api::{DependsOnName, Reason, RunState};
 use tidegate_client::ClientError;
@@ -53,8 +53,8 @@ impl SlurmJob {
             Ok(self
                 .fetch_reasons()?
                 .iter()
-                // It is no outage that a partition has only some of the machines.
-                .filter(|one| one.details["partition"].is_null() || one.details["leaves_none"] != false)
+                // It is no outage that a partition or a list of nodes has only some of the machines.
+                .filter(|one| one.details["leaves_none"] != false)
                 .filter_map(|one| one.details["reason"].as_str())
                 .map(str::to_owned)
                 .collect())
@@ -64,7 +64,7 @@ impl SlurmJob {
         let Some((kind, name)) = known.find(|(kind, _)| kinds.iter().any(|own| own == kind)) else {
             return Ok(if kinds.is_empty() { "None" } else { "Resources" });
         };
-        if kind != "booked" && (kind != "run_quota" || !is_strict()) {
+        if kind != "booked" && kind != "run_quota" {
             return Ok(name);
         }
         let details =

@@ -2,14 +2,13 @@
 //!
 //! Each warning depends on the script's text or options, so most submissions print none.
 
-use crate::commands::slurm_tools::wants_slurm_defaults;
 use crate::output::note;
 use serde_json::Value;
-use tidegate_os::env_vars::{CUDA_VISIBLE_DEVICES, TIDEGATE_SLURM_DEFAULTS, TMPDIR};
+use tidegate_os::env_vars::{CUDA_VISIBLE_DEVICES, TMPDIR};
 
 /// Prints the warnings about the script `text` and its converted `job`. `exports_all` tells whether `--export` has `ALL`.
 pub(super) fn warn(text: &str, job: &Value, exports_all: bool) {
-    for warning in list_warnings(text, job, exports_all, wants_slurm_defaults()) {
+    for warning in list_warnings(text, job, exports_all) {
         note(format_args!("warning: {warning}"));
     }
 }
@@ -25,7 +24,7 @@ pub(super) fn warn_about_node_range(nodes: Option<&str>) {
     }
 }
 
-fn list_warnings(text: &str, job: &Value, exports_all: bool, has_slurm_defaults: bool) -> Vec<String> {
+fn list_warnings(text: &str, job: &Value, exports_all: bool) -> Vec<String> {
     let lines = || text.lines().filter(|line| !line.trim_start().starts_with('#'));
     let has = |part: &str| lines().any(|line| line.contains(part));
     let inherits = |name: &str| {
@@ -46,11 +45,6 @@ fn list_warnings(text: &str, job: &Value, exports_all: bool, has_slurm_defaults:
              --gres=gpu:1"
         ));
     }
-    if !has_slurm_defaults && lines().any(reads_file_limit) {
-        warnings.push(format!(
-            "the job has the node's `ulimit -n` if that is higher than yours; for yours, set {TIDEGATE_SLURM_DEFAULTS}=1"
-        ));
-    }
     if !exports_all && has("srun ") && !has("--export") && !has("SLURM_EXPORT_ENV") {
         warnings.push(
             "Slurm would apply --export to `srun` too, but here tasks get the script's PATH and other variables; to limit \
@@ -59,14 +53,6 @@ fn list_warnings(text: &str, job: &Value, exports_all: bool, has_slurm_defaults:
         );
     }
     warnings
-}
-
-/// Returns whether a line asks for the limit on open files, as opposed to setting it.
-fn reads_file_limit(line: &str) -> bool {
-    let is_value = |c: char| c.is_ascii_alphanumeric() || c == '$' || c == '"';
-    ["ulimit -n", "ulimit -Sn", "ulimit -a"]
-        .iter()
-        .any(|call| line.split(call).skip(1).any(|rest| !rest.trim_start().starts_with(is_value)))
 }
 
 /// Returns a warning if the job leaves open how many tasks each node gets. Slurm then fills the first nodes.
@@ -104,14 +90,12 @@ mod tests {
             ("-n1", "# cp data $TMPDIR", None),
             ("-n1", "echo $CUDA_VISIBLE_DEVICES", Some("no GPU")),
             ("-G1", "echo $CUDA_VISIBLE_DEVICES", None),
-            ("-n1", "files=$(ulimit -n)", Some("the node's")),
-            ("-n1", "ulimit -n 65535", None),
             ("--export=NONE", "srun python train.py", Some("its own --export")),
             ("--export=NONE", "srun --export=ALL python train.py", None),
         ] {
             let text = format!("#!/bin/bash\n#SBATCH {options}\n{line}\n");
             let job = SbatchCall::default().convert_text(&text, "job.sh").unwrap().keys;
-            let warnings = list_warnings(&text, &job, !options.contains("NONE"), false);
+            let warnings = list_warnings(&text, &job, !options.contains("NONE"));
             assert_eq!(warnings.len(), expected.iter().count(), "{text}{warnings:?}");
             assert!(expected.is_none_or(|part| warnings[0].contains(part)), "{warnings:?}");
         }

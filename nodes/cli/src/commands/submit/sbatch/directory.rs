@@ -3,12 +3,14 @@
 use crate::error::CliError;
 use crate::global_options::find_calling_run;
 use crate::output::note;
+use crate::this_machine::FOREIGN_SYSTEM;
 use anyhow::Context;
 use serde_json::Value;
 use std::path::{Path, PathBuf};
 use tidegate_api::{PoolView, RoleName};
-use tidegate_client::Client;
+use tidegate_client::{Client, ClientError};
 use tidegate_os::env_vars::USER;
+use tidegate_wire::bulk::MARKER_PREFIX;
 
 /// Under Slurm, a job whose output file lies in a missing directory fails without a word, so people may rely on its existence.
 pub(super) fn warn_about_output(job: &Value, directory: &Path) {
@@ -25,47 +27,83 @@ pub(super) fn warn_about_output(job: &Value, directory: &Path) {
     }
 }
 
-/// Returns the absolute path of the directory in which the job's script starts, if every node that the job can get has
-/// that directory. Returns `None` otherwise, and also if the script names an absolute path itself.
+/// Returns the absolute path of the directory in which the job's script starts, if every node of `pools` has that
+/// directory. Returns `None` otherwise, and also if the script names an absolute path itself.
+///
+/// # Errors
+/// The job `is_chained` to others, and would work in a copy that lacks their files.
 pub(super) fn in_place(
     client: &Client,
     job: &Value,
-    pool: Option<&PoolView>,
-    pools: &[PoolView],
+    pools: &[&PoolView],
+    is_chained: bool,
 ) -> Result<Option<String>, CliError> {
     let named = Path::new(job["tidegate"]["slurm"]["chdir"].as_str().unwrap_or("."));
-    if named.has_root() {
+    if named.has_root() || pools.is_empty() {
         return Ok(None);
     }
     let here = std::env::current_dir().context("cannot find the current directory")?;
     let directory: PathBuf = here.join(named).components().collect();
-    let find = |name: &str| pools.iter().find(|pool| pool.name.eq_ignore_ascii_case(name));
-    let Some(pool) = pool else { return Ok(None) };
-    let is_own_server = is_own_server(client)?;
-    let mut possible = [pool].into_iter().chain(pool.fallbacks.iter().filter_map(|name| find(name)));
-    let has_it = |pool: &PoolView| is_own_server && pool.provider == "local" || declares(pool, &directory);
-    let Some(without) = possible.find(|pool| !has_it(pool)) else {
+    let Some(why) = find_obstacle(client, &directory, pools)? else {
         return Ok(Some(directory.display().to_string()));
     };
-    note(format_args!(
-        "the script works in a copy, because {} is not among the `shared_directories` of pool {}",
-        directory.display(),
-        without.name
-    ));
+    if is_chained {
+        return Err(CliError::Usage(format!(
+            "a job with --dependency would not find the files of the jobs before it, because {why}; give --chdir a \
+             directory that all nodes have, or use `tidegate submit SCRIPT` if it needs none of those files"
+        )));
+    }
+    note(format_args!("the script works in a copy, because {why}"));
     Ok(None)
+}
+
+/// Returns why the script cannot work in `directory` in one of `pools`, or `None` if it can in all.
+fn find_obstacle(client: &Client, directory: &Path, pools: &[&PoolView]) -> Result<Option<String>, CliError> {
+    let calling = find_calling_run(client).map(|run| client.run(&run, None)).transpose()?;
+    // The copy in which a calling script works is deleted when that script ends.
+    let is_lasting = calling.as_ref().is_none_or(|run| {
+        run.job["tidegate"]["slurm"]["chdir"].as_str().is_some_and(|path| path.starts_with('/'))
+    });
+    let is_own_server = match &calling {
+        Some(run) => is_lasting && client.pool(&run.summary.pool)?.provider == "local",
+        None => is_own_server(client)?,
+    };
+
+    for pool in pools {
+        if is_own_server && pool.provider == "local" || declares(pool, directory) {
+            continue;
+        }
+        let undeclared =
+            format!("{} is not among the `shared_directories` of pool {}", directory.display(), pool.name);
+        // Only machines that have joined exist before the job does.
+        if pool.provider != "static" || !is_lasting || FOREIGN_SYSTEM.is_some() {
+            return Ok(Some(undeclared));
+        }
+        if let Some(why) = check_with_marker(client, directory, pool)? {
+            return Ok(Some(format!("{undeclared}, and {why}")));
+        }
+    }
+    Ok(None)
+}
+
+/// Has the machines of `pool` look for a new file in `directory`. Returns why that proves nothing, or `None` if the
+/// script can work there. The same path alone is no proof, since each machine may have its own `/home`.
+fn check_with_marker(client: &Client, directory: &Path, pool: &PoolView) -> Result<Option<String>, CliError> {
+    let marker = match tempfile::Builder::new().prefix(MARKER_PREFIX).rand_bytes(16).tempfile_in(directory) {
+        Ok(marker) => marker,
+        Err(error) => return Ok(Some(format!("you cannot write to it: {}", error.kind()))),
+    };
+    match client.check_pool_directory(&pool.name, &marker.path().to_string_lossy()) {
+        Err(ClientError::Refused(problem)) if problem.word() == "not-shared" => {
+            Ok(Some(problem.detail.clone()))
+        }
+        answer => Ok(answer.map(|()| None)?),
+    }
 }
 
 /// Returns `true` if the server's local nodes are on this machine and execute the caller's runs as the caller's Unix
 /// user.
 fn is_own_server(client: &Client) -> Result<bool, CliError> {
-    if let Some(run) = find_calling_run(client) {
-        // The calling script must run in place. If it runs in a copy of its directory, the copy is deleted when the
-        // script ends.
-        let run = client.run(&run, None)?;
-        let is_in_place =
-            run.job["tidegate"]["slurm"]["chdir"].as_str().is_some_and(|path| path.starts_with('/'));
-        return Ok(is_in_place && client.pool(&run.summary.pool)?.provider == "local");
-    }
     if !client.data_folder()?.is_some_and(|data| data.exists()) {
         return Ok(false);
     }

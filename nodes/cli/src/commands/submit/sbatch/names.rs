@@ -1,6 +1,6 @@
 //! Gives a script the team, the booking, the pool and the class that its options name.
 
-use crate::commands::slurm_tools::{SlurmCluster, apply_nice, find_class, is_strict};
+use crate::commands::slurm_tools::{SlurmCluster, apply_nice, find_class};
 use crate::error::CliError;
 use crate::global_options::GlobalOptions;
 use crate::output::note;
@@ -12,6 +12,10 @@ use tidegate_types::time::WallMicros;
 
 /// The options whose meaning depends on the cluster.
 const OPTIONS: [&str; 6] = ["account", "reservation", "partition", "qos", "nice", "clusters"];
+/// The value of a plain `--nice` in Slurm.
+const DEFAULT_NICE: u32 = 100;
+/// The QOS that Slurm gives a job by default, and that `squeue` shows for a job without a class.
+const PLAIN_QOS: &str = "normal";
 
 /// What the names in a script's options stand for.
 #[derive(Default)]
@@ -22,6 +26,8 @@ pub(in crate::commands::submit) struct ResolvedNames {
     pub(super) cluster: Option<String>,
     /// The partitions of pools that the script names, or else the default one of its pool.
     pub(super) partitions: Vec<String>,
+    /// The other pools of a list of partitions.
+    other_pools: Vec<String>,
     team: Option<String>,
     booking: Option<BookingView>,
     settings: Vec<(&'static str, Value)>,
@@ -37,9 +43,9 @@ pub(in crate::commands::submit) fn resolve_names_for_submit(
 ) -> Result<ResolvedNames, CliError> {
     let text = super::text_of(script);
     // Report what is unsupported without needing a server.
-    if script.notes.iter().any(|finding| finding.is_unsupported())
-        && call.find_option(&text, "dependency")?.is_none()
-    {
+    let resolved = SbatchCall { obeyed: [&OPTIONS[..], &["dependency"]].concat(), ..call.clone() };
+    if resolved.convert_text(&text, "the script")?.notes.iter().any(|finding| finding.is_unsupported()) {
+        call.obeyed.extend(OPTIONS);
         return Ok(ResolvedNames::default());
     }
     for option in OPTIONS {
@@ -50,8 +56,7 @@ pub(in crate::commands::submit) fn resolve_names_for_submit(
     Ok(ResolvedNames::default())
 }
 
-/// Looks up the names in the options of the script `text`. Those that match nothing stay in `call`, so that the
-/// conversion warns of them with their lines.
+/// Looks up the names in the options of the script `text`, and refuses those that match nothing.
 pub(super) fn resolve_names(
     call: &mut SbatchCall,
     text: &str,
@@ -65,21 +70,17 @@ pub(super) fn resolve_names(
         .variables
         .extend(cluster.find_configured_name().map(|name| ("SLURM_CLUSTER_NAME", name.to_owned())));
     if let Some(name) = clusters? {
-        if cluster.has_name(&name) {
-            call.obeyed.push("clusters");
-            names.cluster = is_strict().then(|| cluster.name().to_owned());
-        } else {
-            refuse_if_strict("Invalid cluster name", &name, "sacctmgr show cluster")?;
+        if !cluster.has_name(&name) {
+            return Err(refuse_name("Invalid cluster name", &name, "sacctmgr show cluster"));
         }
+        call.obeyed.push("clusters");
+        names.cluster = Some(cluster.name().to_owned());
     }
     names.take_account(call, account?, cluster)?;
     if let Some(name) = reservation? {
-        names.booking = cluster.find_booking(&name)?;
-        if names.booking.is_some() {
-            call.obeyed.push("reservation");
-        } else {
-            refuse_if_strict("Requested reservation is invalid", &name, "scontrol show reservation")?;
-        }
+        let invalid = || refuse_name("Requested reservation is invalid", &name, "scontrol show reservation");
+        names.booking = Some(cluster.find_booking(&name)?.ok_or_else(invalid)?);
+        call.obeyed.push("reservation");
     }
     let partition = pool.map(|name| compute_name(name).to_owned()).or(partition?);
     let of_partition = names.take_partition(call, partition.as_deref(), cluster)?;
@@ -92,8 +93,7 @@ pub(super) fn resolve_names(
         names.variables.push((SLURM_PARTITION_CLASS, names.partitions.join(",")));
     }
     let class = names.take_class(call, qos?, of_partition, cluster)?;
-    // Slurm's default for `--nice` is 100. A negative value needs an administrator there.
-    let nice = nice?.and_then(|value| if value.is_empty() { Some(100) } else { value.parse::<u32>().ok() });
+    let nice = nice?.as_deref().map(parse_nice).transpose()?;
     if let Some((nice, pool)) = nice.zip(names.pool.as_ref()) {
         call.obeyed.push("nice");
         let partition = names.partitions.first().map(String::as_str);
@@ -102,17 +102,40 @@ pub(super) fn resolve_names(
     Ok(names)
 }
 
-fn refuse_if_strict(what: &str, name: &str, command: &str) -> Result<(), CliError> {
-    if !is_strict() {
-        return Ok(());
+fn parse_nice(value: &str) -> Result<u32, CliError> {
+    if value.is_empty() {
+        return Ok(DEFAULT_NICE);
     }
-    note(format_args!(
-        "sbatch: error: Batch job submission failed: {what}: `{name}` does not exist, or you may not use it; see `{command}`"
-    ));
-    Err(CliError::Reported(1))
+    value.parse().map_err(|_| {
+        refuse(format_args!(
+            "Invalid --nice value `{value}`: it can only lower the priority; to raise it, use `tidegate submit --priority`"
+        ))
+    })
+}
+
+/// Rejects the job with the words and the exit code of Slurm, which tools look for.
+fn refuse(why: std::fmt::Arguments<'_>) -> CliError {
+    note(format_args!("sbatch: error: Batch job submission failed: {why}"));
+    CliError::Reported(1)
+}
+
+fn refuse_name(what: &str, name: &str, command: &str) -> CliError {
+    refuse(format_args!("{what}: `{name}` does not exist, or you may not use it; see `{command}`"))
 }
 
 impl ResolvedNames {
+    /// Returns the pools in which the job can run, or none if its pool is unknown.
+    pub(super) fn list_possible_pools<'a>(&'a self, cluster: &'a SlurmCluster) -> Vec<&'a PoolView> {
+        let named =
+            self.pool.iter().chain(self.other_pools.iter().filter_map(|name| cluster.find_pool(name)));
+        let mut pools = Vec::new();
+        for pool in named {
+            pools.push(pool);
+            pools.extend(pool.fallbacks.iter().filter_map(|name| cluster.find_pool(name)));
+        }
+        pools
+    }
+
     fn take_account(
         &mut self,
         call: &mut SbatchCall,
@@ -120,19 +143,14 @@ impl ResolvedNames {
         cluster: &SlurmCluster,
     ) -> Result<(), CliError> {
         let Some(name) = name else {
-            if is_strict()
-                && let Some(team) = cluster.list_own_teams()?.first()
-            {
+            if let Some(team) = cluster.list_own_teams()?.first() {
                 self.variables.push(("SLURM_JOB_ACCOUNT", team.clone()));
             }
             return Ok(());
         };
         let Some(team) = cluster.find_team(&name)? else {
-            return refuse_if_strict(
-                "Invalid account or account/partition combination specified",
-                &name,
-                "sshare -U",
-            );
+            let what = "Invalid account or account/partition combination specified";
+            return Err(refuse_name(what, &name, "sshare -U"));
         };
         call.obeyed.push("account");
         self.settings.push(("team", json!(team)));
@@ -149,29 +167,27 @@ impl ResolvedNames {
         cluster: &SlurmCluster,
     ) -> Result<Option<String>, CliError> {
         if let Some(list) = list
-            && list.split(',').any(|name| cluster.find_owning_pool(name).is_some())
+            && (list.contains(',') || cluster.find_owning_pool(list).is_some())
         {
             return self.take_partition_list(call, list, cluster).map(|()| None);
         }
         let booked = self.booking.as_ref().map(|booking| booking.pool.as_str());
-        let Some(name) = list.and_then(|list| list.split(',').next()).or(booked) else {
+        let Some(name) = list.or(booked) else {
             self.pool = cluster.pools.iter().find(|pool| pool.is_default).cloned();
             return Ok(None);
         };
         let Some((pool, class)) = cluster.find_partition(compute_name(name), booked)? else {
-            return refuse_if_strict("Invalid partition name specified", name, "sinfo").map(|()| None);
+            return Err(refuse_name("Invalid partition name specified", name, "sinfo"));
         };
         self.check_booking(&pool)?;
         if class.is_some() || list.is_none() {
-            // Keep the rest of a list, of which the conversion warns.
-            let rest = list.and_then(|list| list.get(list.find(',')?..)).unwrap_or_default();
-            call.options.push(SlurmOption { name: "partition", value: format!("{}{rest}", pool.name) });
+            call.options.push(SlurmOption { name: "partition", value: pool.name.clone() });
         }
         self.pool = Some(pool);
         Ok(class)
     }
 
-    /// Takes a list in which at least one name is among the `partitions` of a pool.
+    /// Takes a list of pools and of their `partitions`.
     fn take_partition_list(
         &mut self,
         call: &mut SbatchCall,
@@ -182,7 +198,7 @@ impl ResolvedNames {
         for name in list.split(',') {
             match cluster.find_owning_pool(name).or(cluster.find_pool(name)) {
                 Some(pool) => pools.push(pool),
-                None => refuse_if_strict("Invalid partition name specified", name, "sinfo")?,
+                None => return Err(refuse_name("Invalid partition name specified", name, "sinfo")),
             }
             self.partitions.push(name.to_owned());
         }
@@ -195,22 +211,21 @@ impl ResolvedNames {
         } else {
             // The server chooses among the pools.
             call.obeyed.push("partition");
+            self.other_pools = pools[1..].iter().map(|pool| pool.name.clone()).collect();
         }
         self.pool = Some(first.clone());
         Ok(())
     }
 
-    /// Drops a booking that is not in `pool`.
-    fn check_booking(&mut self, pool: &PoolView) -> Result<(), CliError> {
-        if let Some(booking) = self.booking.take_if(|booking| booking.pool != pool.name) {
-            let what = format!("Requested reservation is invalid in partition {}", pool.name);
-            refuse_if_strict(&what, &booking.name, "scontrol show reservation")?;
-            note(format_args!(
-                "warning: --reservation has no effect: booking {} is in pool {}",
-                booking.name, booking.pool
-            ));
+    /// Refuses a booking that is not in `pool`.
+    fn check_booking(&self, pool: &PoolView) -> Result<(), CliError> {
+        match &self.booking {
+            Some(booking) if booking.pool != pool.name => Err(refuse(format_args!(
+                "Requested reservation is invalid: {} is in pool {}, and not in {}; remove --partition",
+                booking.name, booking.pool, pool.name
+            ))),
+            _ => Ok(()),
         }
-        Ok(())
     }
 
     /// Chooses the class, and returns the one that the job will have.
@@ -228,23 +243,25 @@ impl ResolvedNames {
         if let Some(name) = qos {
             match find_class(pool, &name) {
                 Some(found) if cluster.may_use_class(pool, found)? => {
-                    call.classes.push(found.to_owned());
                     // Naming the default QOS must not take a job out of its partition.
                     if class.is_none() || Some(found) != default {
                         class = Some(found.to_owned());
                     }
                 }
-                _ => refuse_if_strict("Invalid qos specification", &name, "sacctmgr show qos")?,
+                None if name == PLAIN_QOS && default.is_none() => {}
+                _ => return Err(refuse_name("Invalid qos specification", &name, "sacctmgr show qos")),
             }
+            call.obeyed.push("qos");
         }
         if let Some(partition) = of_partition {
-            if class.as_ref() == Some(&partition) {
-                self.variables.push((SLURM_PARTITION_CLASS, partition));
-            } else {
-                note(format_args!(
-                    "warning: a job has one class, so that of --qos replaces the partition {partition}"
-                ));
+            if class.as_ref() != Some(&partition) {
+                return Err(refuse(format_args!(
+                    "Invalid qos specification: the partition {partition} is a class, and a job has only one; remove \
+                     --qos, or use --partition={}",
+                    pool.name
+                )));
             }
+            self.variables.push((SLURM_PARTITION_CLASS, partition));
         }
         self.settings.extend(class.as_ref().map(|class| ("class", json!(class))));
         let class = class.or(default.map(str::to_owned));

@@ -1,60 +1,53 @@
 //! Reads the `SBATCH_*` variables, with which a shell profile gives every job an account or a partition.
 
-use crate::commands::slurm_tools::is_strict;
-use crate::output::note;
-use tidegate_os::env_vars::TIDEGATE_SLURM_DEFAULTS;
-use tidegate_spec::SlurmOption;
+use tidegate_spec::{SLURM_MEMORY_OPTIONS, SbatchCall, SlurmOption, SpecError};
 
 const PREFIX: &str = "SBATCH_";
-/// The variables that can be obeyed, without their prefix, each with its option.
-const OPTIONS: [(&str, &str); 14] = [
-    ("ACCOUNT", "account"),
-    ("CONSTRAINT", "constraint"),
-    ("ERROR", "error"),
-    ("EXPORT", "export"),
-    ("GPUS", "gpus"),
-    ("GRES", "gres"),
-    ("JOB_NAME", "job-name"),
-    ("MEM_PER_CPU", "mem-per-cpu"),
-    ("MEM_PER_NODE", "mem"),
-    ("OUTPUT", "output"),
-    ("PARTITION", "partition"),
-    ("QOS", "qos"),
-    ("RESERVATION", "reservation"),
-    ("TIMELIMIT", "time"),
+/// The options whose variable has their name, in capitals and with underscores.
+const WITH_VALUE: &str = "account acctg-freq batch cluster-constraint clusters constraint container core-spec cpus-per-gpu \
+    delay-boot distribution error export gpu-bind gpu-freq gpus gpus-per-node gpus-per-socket gpus-per-task gres gres-flags hint \
+    input job-name mem-bind mem-per-cpu mem-per-gpu network open-mode output partition profile qos reservation signal \
+    thread-spec threads-per-core tres-per-task wckey";
+/// The same for the options that need no value.
+const FLAGS: &str =
+    "exclusive get-user-env ignore-pbs no-kill no-requeue overcommit requeue spread-job use-min-nodes wait";
+/// The other variables, each with its option.
+const RENAMED: [(&str, &str); 6] = [
+    ("array-inx", "array"),
+    ("burst-buffer", "bb"),
+    ("cpu-freq-req", "cpu-freq"),
+    ("mem-per-node", "mem"),
+    ("req-switch", "switches"),
+    ("timelimit", "time"),
 ];
 
-#[derive(Debug, PartialEq, thiserror::Error)]
-#[error("${variable} has no effect here; {advice}")]
-struct IgnoredVariable {
-    variable: String,
-    advice: String,
-}
+/// Adds the options that this process's variables set. As in Slurm, they override the `script`, but not the command line.
+pub(super) fn add_options(call: &mut SbatchCall, script: &str) -> Result<(), SpecError> {
+    let mut options = Vec::from_iter(
+        std::env::vars_os().filter_map(|(name, value)| translate(name.to_str()?, &value.to_string_lossy())),
+    );
 
-/// Returns the options that this process's variables set, and warns of the variables that have no effect.
-pub(super) fn read_options() -> Vec<SlurmOption> {
-    let mut options = Vec::new();
-    for (name, value) in std::env::vars_os() {
-        match translate(&name.to_string_lossy(), &value.to_string_lossy(), is_strict()) {
-            Ok(option) => options.extend(option),
-            Err(ignored) => note(format!("warning: {ignored}")),
+    // One way to ask for memory replaces the variables of the others, even if it is in the script.
+    for name in SLURM_MEMORY_OPTIONS {
+        if call.find_option(script, name)?.is_some() {
+            options.retain(|option| option.name == name || !SLURM_MEMORY_OPTIONS.contains(&option.name));
         }
     }
-    options
+    call.options.splice(..0, options);
+    Ok(())
 }
 
-/// Returns the option that a variable sets, or why it has no effect. Earlier releases ignored all of these variables, so
-/// they only count with `is_obeyed`.
-fn translate(variable: &str, value: &str, is_obeyed: bool) -> Result<Option<SlurmOption>, IgnoredVariable> {
-    let Some(suffix) = variable.strip_prefix(PREFIX) else { return Ok(None) };
-    let advice = match OPTIONS.iter().find(|(known, _)| *known == suffix) {
-        Some(&(_, name)) if is_obeyed => {
-            return Ok((!value.is_empty()).then(|| SlurmOption { name, value: value.to_owned() }));
-        }
-        Some((_, name)) => format!("give --{name}, or set {TIDEGATE_SLURM_DEFAULTS}=2"),
-        None => "give the option itself".to_owned(),
-    };
-    Err(IgnoredVariable { variable: variable.to_owned(), advice })
+/// Returns the option that a variable sets. As in Slurm, a variable with any other name means nothing.
+fn translate(variable: &str, value: &str) -> Option<SlurmOption> {
+    let written = variable.strip_prefix(PREFIX)?.to_lowercase().replace('_', "-");
+    if let Some(name) = FLAGS.split(' ').find(|name| *name == written) {
+        let is_off = ["0", "no", "off"].contains(&value);
+        return (!is_off).then(|| SlurmOption { name, value: value.to_owned() });
+    }
+
+    let mut names = WITH_VALUE.split(' ').map(|name| (name, name)).chain(RENAMED);
+    let (_, name) = names.find(|(known, _)| *known == written)?;
+    (!value.is_empty()).then(|| SlurmOption { name, value: value.to_owned() })
 }
 
 #[cfg(test)]
@@ -62,11 +55,17 @@ mod tests {
     use super::*;
 
     #[test]
-    fn sbatch_variables_set_options_or_get_a_warning() {
-        let time = SlurmOption { name: "time", value: "5".to_owned() };
-        assert_eq!(translate("SBATCH_TIMELIMIT", "5", true), Ok(Some(time)));
-        assert!(translate("SBATCH_TIMELIMIT", "5", false).unwrap_err().to_string().contains("--time"));
-        assert!(translate("SBATCH_WCKEY", "a", true).unwrap_err().to_string().contains("no effect"));
-        assert_eq!(translate("PATH", "/bin", true), Ok(None));
+    fn sbatch_variables_set_options() {
+        for (variable, value, option) in [
+            ("SBATCH_TIMELIMIT", "5", Some("time")),
+            ("SBATCH_GPUS_PER_NODE", "2", Some("gpus-per-node")),
+            ("SBATCH_GPUS", "", None),
+            ("SBATCH_NO_REQUEUE", "", Some("no-requeue")),
+            ("SBATCH_WAIT", "0", None),
+            ("SBATCH_SCRIPT", "job.sh", None),
+            ("PATH", "/bin", None),
+        ] {
+            assert_eq!(translate(variable, value).map(|option| option.name), option, "{variable}");
+        }
     }
 }

@@ -1,6 +1,5 @@
 //! Sends the variables and the exported functions of this shell to the server, which encrypts them.
 
-use crate::commands::slurm_tools::find_defaults_level;
 use crate::error::CliError;
 use crate::output::note;
 use crate::this_machine::{FOREIGN_SYSTEM, find_host_name};
@@ -11,8 +10,7 @@ use tidegate_api::ShellCreate;
 use tidegate_client::Client;
 use tidegate_os::env_vars::{
     LOCAL_RANK, MASTER_ADDR, MLFLOW_TRACKING_TOKEN, MLFLOW_TRACKING_URI, PATH, PREFIX, PYTHONPATH, RANK,
-    TIDEGATE_RANKS_FOLDER, TIDEGATE_RUN, TIDEGATE_RUN_TOKEN, TIDEGATE_SLURM_DEFAULTS, TIDEGATE_TOKEN,
-    WORLD_SIZE,
+    TIDEGATE_RANKS_FOLDER, TIDEGATE_RUN, TIDEGATE_RUN_TOKEN, TIDEGATE_TOKEN, WORLD_SIZE,
 };
 use tidegate_spec::CommandJob;
 
@@ -40,7 +38,7 @@ pub(super) fn store(client: &Client, is_dry_run: bool) -> Result<ScriptShell, Cl
         ));
         return Ok(ScriptShell::default());
     }
-    let shell = ShellCreate { variables: collect_variables(client.token()) };
+    let shell = ShellCreate { variables: collect_variables(client.token())? };
     if is_dry_run {
         return Ok(ScriptShell { address: Some(String::new()), pending: None });
     }
@@ -66,14 +64,10 @@ fn send(client: &Client, shell: &ShellCreate) -> Result<String, CliError> {
     Ok(client.store_shell(shell)?.address.context("the server has not stored the variables of this shell")?)
 }
 
-/// Returns the variables of the job that tell its nodes about this process: its host, user, home, umask, limits and defaults.
+/// Returns the variables of the job that tell its nodes about this process: its host, user, home, umask and limits.
 pub(super) fn describe_submitter() -> impl Iterator<Item = (&'static str, String)> {
     let host = ("SLURM_SUBMIT_HOST", find_host_name());
-    // An explicit 0 is passed on too, because it overrides the operator's choice in the job's own calls.
-    let defaults = Some(find_defaults_level())
-        .filter(|level| *level > 0 || std::env::var_os(TIDEGATE_SLURM_DEFAULTS).is_some())
-        .map(|level| (TIDEGATE_SLURM_DEFAULTS, level.to_string()));
-    [host].into_iter().chain(describe_unix_user()).chain(defaults)
+    [host].into_iter().chain(describe_unix_user())
 }
 
 #[cfg(target_os = "linux")]
@@ -101,15 +95,16 @@ fn describe_unix_user() -> Vec<(&'static str, String)> {
     Vec::new()
 }
 
-fn collect_variables(token: Option<&str>) -> BTreeMap<String, String> {
+fn collect_variables(token: Option<&str>) -> Result<BTreeMap<String, String>, CliError> {
     let mut all = BTreeMap::new();
     for (name, value) in std::env::vars_os() {
-        match name.to_str().zip(value.to_str()) {
-            Some((name, value)) => all.extend([(name.to_owned(), value.to_owned())]),
-            None => {
-                note(format_args!("warning: the script does not get ${}, which is not UTF-8", name.display()))
-            }
-        }
+        let Some((name, value)) = name.to_str().zip(value.to_str()) else {
+            return Err(CliError::Usage(format!(
+                "the script cannot get ${}, which is not UTF-8; unset it, or list the script's variables with --export",
+                name.display()
+            )));
+        };
+        all.insert(name.to_owned(), value.to_owned());
     }
     let mut tokens: Vec<String> =
         [TIDEGATE_TOKEN, TIDEGATE_RUN_TOKEN].iter().filter_map(|name| all.remove(*name)).collect();
@@ -144,5 +139,5 @@ fn collect_variables(token: Option<&str>) -> BTreeMap<String, String> {
     for (name, _) in all.extract_if(.., |_, value| has_token(value)) {
         note(format_args!("warning: the script does not get ${name}, which contains your token"));
     }
-    all
+    Ok(all)
 }

@@ -47,23 +47,21 @@ impl<'a> SplitArray<'a> {
         Ok(Some(SplitArray { job, array, counterparts }))
     }
 
-    /// Returns what a task waits for in other arrays, or `None` if one of its counterparts has failed already.
-    fn depend_on_counterparts(&self, index: u32) -> Option<Vec<After>> {
+    /// Returns what a task waits for in other arrays.
+    fn depend_on_counterparts(&self, index: u32) -> Vec<After> {
         let mut after = Vec::new();
         for CorrespondingArray(tasks) in self.counterparts {
             match tasks.iter().find(|task| task.index == Some(index)) {
-                Some(task) if task.has_failed => return None,
                 Some(task) => after.push(After {
                     run: task.run.clone(),
                     on: DependsOn::Completed,
                     element: task.element,
                 }),
                 // As in Slurm, a task without a counterpart waits for the whole array.
-                None if tasks.iter().any(|task| task.has_failed) => return None,
                 None => after.extend(depend_on_runs(tasks, DependsOn::Completed)),
             }
         }
-        Some(after)
+        after
     }
 
     /// Builds the job of one task of the array `id`.
@@ -98,19 +96,13 @@ impl<'a> SplitArray<'a> {
         let lanes = self.job.tidegate.max_concurrent.map_or(usize::MAX, |max| max as usize);
         let mut requests: Vec<SubmitRequest> = Vec::new();
         for (element, (index, _)) in (0..).map_while(|element| Some((element, self.array.get(element)?))) {
-            let Some(after) = self.depend_on_counterparts(index) else {
-                note(format_args!(
-                    "warning: task {index} is left out, because a task that it depends on has not completed"
-                ));
-                continue;
-            };
             let mut task = self.build_task(id, element, index);
             let earlier = requests
                 .iter()
                 .skip(requests.len() % lanes)
                 .step_by(lanes)
                 .filter_map(|request| request.name.clone());
-            task.tidegate.after.extend(after);
+            task.tidegate.after.extend(self.depend_on_counterparts(index));
             task.tidegate.after.extend(earlier.map(|run| After { run, on: DependsOn::Ended, element: None }));
             let job = serde_json::to_value(&task).map_err(anyhow::Error::from)?;
             requests.push(SubmitRequest { name: Some(format!("{id}_{index}")), job, ..whole.clone() });
@@ -132,14 +124,16 @@ impl<'a> SplitArray<'a> {
         let whole = args.request(client, self.job, None)?;
         let id = whole.name.clone().unwrap_or_default();
         let requests = self.build_requests(&whole, &id)?;
-        let first = requests
-            .first()
-            .ok_or_else(|| CliError::Usage("no task of the array can ever start".to_owned()))?;
+        let first = requests.first().ok_or_else(|| CliError::Usage("the array has no task".to_owned()))?;
         if args.dry_run {
             return dry_run::run(format, client, first, None);
         }
         let answers = send_all(args, client, &requests)?;
-        answers[0].warnings.iter().for_each(|warning| note(format_args!("warning: {warning}")));
+        // Most warnings are the same for all tasks, but that of a cancelled one comes last among its own.
+        let shared = &answers[0].warnings;
+        let own =
+            answers.iter().filter_map(|answer| answer.warnings.last().filter(|last| !shared.contains(last)));
+        shared.iter().chain(own).for_each(|warning| note(format_args!("warning: {warning}")));
         if args.shows_hints() {
             note(format_args!("each task is a run of its own, such as {}", answers[0].name));
         }

@@ -8,7 +8,7 @@ use tidegate_types::sorting::CompactSort;
 use super::begin::resolve_slurm_begin;
 use super::dependency::SlurmDependency;
 use super::host_list::expand_host_list;
-use super::options::{SlurmOption, SlurmOptionError};
+use super::options::{SLURM_MEMORY_OPTIONS, SlurmOption, SlurmOptionError};
 use super::script::{BatchScript, OptionPlace, SbatchCall, current_folder};
 use super::settings::SlurmSettings;
 use super::values::{LimitSignal, split_exports};
@@ -17,33 +17,37 @@ use crate::import::conversion::Converted;
 
 /// The options on which no result depends, each group with a note on what Tidegate has in its place. All other options
 /// that are not translated are refused.
-const WITHOUT_EFFECT: [(&str, &str); 10] = [
-    ("account", "only `tidegate submit` and `tidegate sbatch` use it, if it names a team that you may use"),
-    (
-        "reservation",
-        "only `tidegate submit` and `tidegate sbatch` use it, if it names a booking that you may use",
-    ),
-    (
-        "qos",
-        "only `tidegate submit` and `tidegate sbatch` use it, if the pool has a class of that name that you may use",
-    ),
-    ("nice priority deadline", "see `tidegate submit --priority`"),
+const WITHOUT_EFFECT: [(&str, &str); 6] = [
+    ("nice", "only `tidegate submit` and `tidegate sbatch` use it"),
     ("time-min", "a job waits until all of its --time fits; `scontrol update TimeLimit=` shortens that"),
     (
-        "prefer nodefile clusters cluster-constraint batch contiguous switches network spread-job",
+        "prefer switches spread-job",
         "choose machines with --partition, --constraint, --nodelist and --exclude",
     ),
     (
-        "hint threads-per-core cores-per-socket sockets-per-node extra-node-info ntasks-per-core ntasks-per-socket distribution \
-         mem-bind gpu-bind tres-bind gres-flags core-spec thread-spec cpu-freq gpu-freq oversubscribe overcommit",
-        "tasks are numbered node by node, and share the CPUs that the run has reserved",
+        "hint threads-per-core ntasks-per-core ntasks-per-socket mem-bind gpu-bind tres-bind gres-flags cpu-freq gpu-freq \
+         oversubscribe overcommit",
+        "tasks are not bound to cores, and share the CPUs that the run has reserved",
     ),
-    ("no-kill", "a run starts again if one of its nodes is lost"),
     ("kill-on-invalid-dep", "a run whose dependency cannot be met is always cancelled"),
     (
-        "wckey tmp licenses profile acctg-freq propagate get-user-env reboot delay-boot mcs-label extra verbose quiet",
+        "wckey profile acctg-freq propagate get-user-env delay-boot extra verbose quiet",
         "Tidegate has no such setting",
     ),
+];
+
+/// What to do in place of some of the options that are refused.
+const ALTERNATIVES: [(&str, &str); 7] = [
+    ("input", "begin the script with `exec < FILE`"),
+    ("container container-image", "use `tidegate submit --environment IMAGE`"),
+    ("reservation clusters", "submit the script itself, with `tidegate sbatch`"),
+    ("priority", "use --nice, or `tidegate submit --priority`"),
+    (
+        "nodefile batch contiguous network tmp cores-per-socket sockets-per-node extra-node-info",
+        "choose machines with --partition, --constraint, --nodelist and --exclude",
+    ),
+    ("licenses", "licences are not counted; remove it, and limit such jobs with a QOS or a quota"),
+    ("no-kill", "a job starts again if one of its nodes is lost; remove it"),
 ];
 
 const OWN_COPY: &str = "works in its own copy of this directory; to share files, give --chdir the absolute path of a directory that all nodes have";
@@ -84,6 +88,7 @@ impl<'a> ScriptJob<'a> {
     ) -> Result<Converted, SpecError> {
         let source = script.source;
         let options = std::mem::take(&mut script.options);
+        check_together(&mut script, &options)?;
         let mut job = ScriptJob {
             script,
             call,
@@ -117,7 +122,7 @@ impl<'a> ScriptJob<'a> {
             job.set_variable("no-requeue", 1);
         }
         let nodes = job.count_nodes()?;
-        job.reserve(nodes);
+        job.reserve(nodes)?;
         job.choose_folder(code, nodes)?;
         if call.is_sbatch {
             job.keep_verbatim();
@@ -134,12 +139,10 @@ impl<'a> ScriptJob<'a> {
             _ if self.call.obeyed.contains(name) => {}
             "job-name" => self.keys["display_name"] = json!(value),
             "comment" => self.keys["description"] = json!(value),
-            "partition" => {
-                self.keys["compute"] = json!(value.split(',').next());
-                if value.contains(',') {
-                    self.script.warn(place, "--partition: a run has one pool, so only the first counts");
-                }
+            "partition" if value.contains(',') => {
+                self.keys["tidegate"]["partitions"] = json!(Vec::from_iter(value.split(',')))
             }
+            "partition" => self.keys["compute"] = json!(value),
             "time" => self.keys["limits"]["timeout"] = json!(option.parse_seconds()?),
             "nodes" => self.nodes = Some(option.count()?),
             "ntasks" => self.settings.ntasks = Some(option.count()?),
@@ -154,13 +157,12 @@ impl<'a> ScriptJob<'a> {
             "mem" => self.mebibytes = Some((option.parse_mebibytes()?, AmountPer::Node)),
             "mem-per-cpu" => self.mebibytes = Some((option.parse_mebibytes()?, AmountPer::Cpu)),
             "mem-per-gpu" => self.mebibytes = Some((option.parse_mebibytes()?, AmountPer::Gpu)),
-            "gpus" => self.take_gpus(option, place, AmountPer::Job)?,
-            "gres" | "gpus-per-node" => self.take_gpus(option, place, AmountPer::Node)?,
-            "gpus-per-task" => self.take_gpus(option, place, AmountPer::Task)?,
-            "exclusive" if value == "user" || value == "mcs" => self.script.warn(
-                place,
-                format!("--exclusive={value} does not keep other users off the node; for a whole node, use --exclusive"),
-            ),
+            "gpus" => self.take_gpus(option, AmountPer::Job)?,
+            "gres" | "gpus-per-node" => self.take_gpus(option, AmountPer::Node)?,
+            "gpus-per-task" => self.take_gpus(option, AmountPer::Task)?,
+            "exclusive" if value == "user" || value == "mcs" => {
+                self.script.refuse(place, format!("--exclusive={value}"), "for a whole node, use --exclusive")
+            }
             "exclusive" => self.settings.exclusive = true,
             "array" => {
                 self.keys["tidegate"]["array"] =
@@ -175,12 +177,7 @@ impl<'a> ScriptJob<'a> {
                 LimitSignal::parse(value).ok_or_else(|| option.invalid(LimitSignal::EXPECTED))?;
                 self.settings.signal = Some(value.clone());
             }
-            "qos"
-                if let Some(class) =
-                    self.call.classes.iter().find(|class| class.eq_ignore_ascii_case(value)) =>
-            {
-                self.keys["tidegate"]["class"] = json!(class)
-            }
+            "qos" => self.keys["tidegate"]["class"] = json!(value),
             "hold" => self.keys["tidegate"]["hold"] = json!(true),
             "output" => self.settings.output = Some(value.clone()),
             "error" => self.settings.error = Some(value.clone()),
@@ -208,25 +205,31 @@ impl<'a> ScriptJob<'a> {
                 let key = if *name == "nodelist" { "machines" } else { "exclude_machines" };
                 self.keys["tidegate"][key] = json!(names);
             }
-            "nodelist" | "exclude" => self
-                .script
-                .warn(place, format!("--{name} has no effect with a file; give the names themselves")),
+            "nodelist" | "exclude" => {
+                self.script.refuse(place, format!("--{name} with a file"), "give the names themselves")
+            }
             "mail-type" => {
-                let (events, warnings) = super::mail::translate_mail_types(value);
-                self.keys["tidegate"]["notify"] = json!(events);
-                warnings.into_iter().for_each(|warning| self.script.warn(place, warning));
+                self.keys["tidegate"]["notify"] = json!(super::mail::translate_mail_types(option)?);
+                if value.to_uppercase().contains("ARRAY_TASKS") {
+                    self.script
+                        .warn(place, "--mail-type=ARRAY_TASKS has no effect: an array sends one message");
+                }
             }
             "mail-user" => self.mail_users = value.split(',').map(str::to_owned).collect(),
             "constraint" => self.settings.constraint = Some(value.clone()).filter(|value| !value.is_empty()),
             "gpu-bind" if option.parse_gpu_binding()?.is_some() => self.set_variable(name, value),
             "account" => {
                 self.set_variable("job-account", value);
-                self.report_untranslated(name, place);
+                self.keys["tidegate"]["team"] = json!(value);
+            }
+            "distribution" => {
+                self.set_variable(name, if option.is_cyclic()? { "cyclic" } else { "block" });
             }
             "wait" | "parsable" | "quiet" | "test-only" if self.call.is_sbatch => {}
             "requeue" | "no-requeue" => self.starts_once = *name == "no-requeue",
             // Ignore these options, because every run already behaves that way.
             "wait-all-nodes" | "use-min-nodes" | "ignore-pbs" => {}
+            "kill-on-invalid-dep" if value == "yes" => {}
             "begin" if value == "now" => {}
             "begin" => self.keys["tidegate"]["begin"] = json!(resolve_slurm_begin(value)?),
             _ => self.report_untranslated(name, place),
@@ -235,20 +238,15 @@ impl<'a> ScriptJob<'a> {
     }
 
     fn report_untranslated(&mut self, name: &str, place: &OptionPlace) {
-        match name {
-            "input" => self.script.refuse(place, "--input", "begin the script with `exec < FILE`"),
-            "container" | "container-image" => {
-                self.script.refuse(place, format!("--{name}"), "use `tidegate submit --environment IMAGE`")
-            }
-            "wait" | "test-only" | "parsable" | "wrap" => {
-                self.script.refuse(place, format!("--{name} in a script"), "give it to `tidegate sbatch`");
-            }
-            _ => match WITHOUT_EFFECT.iter().find(|(names, _)| names.split(' ').any(|known| known == name)) {
-                Some((_, instead)) => {
-                    self.script.warn(place, format!("--{name} has no effect here: {instead}"))
-                }
-                None => self.script.refuse(place, format!("--{name}"), "remove it"),
-            },
+        let find = |table: &[(&str, &'static str)]| {
+            table.iter().find(|(names, _)| names.split(' ').any(|known| known == name)).map(|(_, text)| *text)
+        };
+        if ["wait", "test-only", "parsable", "wrap"].contains(&name) {
+            self.script.refuse(place, format!("--{name} in a script"), "give it to `tidegate sbatch`");
+        } else if let Some(instead) = find(&WITHOUT_EFFECT) {
+            self.script.warn(place, format!("--{name} has no effect here: {instead}"));
+        } else {
+            self.script.refuse(place, format!("--{name}"), find(&ALTERNATIVES).unwrap_or("remove it"));
         }
     }
 
@@ -259,22 +257,9 @@ impl<'a> ScriptJob<'a> {
         self.keys["environment_variables"][name] = json!(value.to_string());
     }
 
-    fn take_gpus(
-        &mut self,
-        option: &SlurmOption,
-        place: &OptionPlace,
-        per: AmountPer,
-    ) -> Result<(), SlurmOptionError> {
+    fn take_gpus(&mut self, option: &SlurmOption, per: AmountPer) -> Result<(), SlurmOptionError> {
         let (model, count) = option.parse_gpus()?;
-        if option.name == "gres" {
-            for other in option
-                .value
-                .split(',')
-                .filter(|resource| !matches!(resource.split(':').next(), Some("gpu" | "none")))
-            {
-                self.script.warn(place, format!("--gres={other} has no effect here: only `gpu` is reserved"));
-            }
-        } else {
+        if option.name != "gres" {
             self.set_variable(option.name, &option.value);
         }
         if let Some(model) = model {
@@ -319,9 +304,10 @@ impl<'a> ScriptJob<'a> {
             match (item.split_once('='), item.to_uppercase().as_str()) {
                 (Some((name, value)), _) => self.keys["environment_variables"][name] = json!(value),
                 (None, "NONE" | "NIL") => {}
-                (None, "ALL") => self.script.warn(
+                (None, "ALL") => self.script.refuse(
                     place,
-                    "--export=ALL: only `tidegate sbatch` passes on all variables of this shell",
+                    "--export=ALL",
+                    "use `tidegate sbatch`, which passes on this shell, or name the variables",
                 ),
                 (None, _) => match std::env::var(item) {
                     Ok(value) => self.keys["environment_variables"][item] = json!(value),
@@ -369,7 +355,7 @@ impl<'a> ScriptJob<'a> {
 
     /// Sets the CPUs, memory and GPUs that each instance reserves. All instances of a run are alike, so each reserves
     /// what the first needs.
-    fn reserve(&mut self, nodes: u32) {
+    fn reserve(&mut self, nodes: u32) -> Result<(), SpecError> {
         let tasks = self.settings.tasks_on(0, nodes);
         let gpus = self
             .gpus
@@ -379,8 +365,7 @@ impl<'a> ScriptJob<'a> {
         let cpus = tasks.saturating_mul(self.settings.cpus_per_task.unwrap_or(1));
         let cpus = cpus.max(self.cpus_per_gpu.saturating_mul(gpus)).max(self.min_cpus);
         if gpus == 0 && matches!(self.mebibytes, Some((_, AmountPer::Gpu))) {
-            self.script
-                .warn(&None, "--mem-per-gpu reserves no memory without GPUs; add --gpus, or use --mem");
+            return Err(self.script.error(&None, "--mem-per-gpu needs GPUs; add --gpus, or use --mem"));
         }
         let mebibytes = self.mebibytes.map(|(each, per)| {
             let (option, count) = match per {
@@ -403,6 +388,7 @@ impl<'a> ScriptJob<'a> {
         if gpus > 0 {
             self.keys["resources"]["gpus"] = json!(gpus);
         }
+        Ok(())
     }
 
     fn choose_folder(&mut self, code: &str, nodes: u32) -> Result<(), SpecError> {
@@ -419,4 +405,26 @@ impl<'a> ScriptJob<'a> {
         }
         Ok(())
     }
+}
+
+/// Checks what depends on all `options` of a script and its command line together.
+fn check_together(
+    script: &mut BatchScript<'_>,
+    options: &[(SlurmOption, OptionPlace)],
+) -> Result<(), SpecError> {
+    if options.iter().all(|(option, _)| option.name != "ignore-pbs") {
+        for place in std::mem::take(&mut script.foreign_directives) {
+            script.refuse(&place, "a directive of PBS or LSF", "write it as `#SBATCH`, or add --ignore-pbs");
+        }
+    }
+
+    let mut of_memory = options.iter().filter(|(option, _)| SLURM_MEMORY_OPTIONS.contains(&option.name));
+    if let Some((first, _)) = of_memory.next()
+        && let Some((_, place)) = of_memory.find(|(other, _)| other.name != first.name)
+    {
+        return Err(
+            script.error(place, "--mem, --mem-per-cpu, and --mem-per-gpu are mutually exclusive; keep one")
+        );
+    }
+    Ok(())
 }

@@ -1,6 +1,9 @@
 //! Translates `--mail-type` into the events of `tidegate.notify`.
 
-const MAIL_TYPES: [(&str, &str); 11] = [
+use super::options::{SlurmOption, SlurmOptionError};
+
+const MAIL_TYPES: [(&str, &str); 12] = [
+    ("ARRAY_TASKS", ""),
     ("NONE", "none"),
     ("BEGIN", "started"),
     ("END", "completed failed canceled"),
@@ -14,21 +17,15 @@ const MAIL_TYPES: [(&str, &str); 11] = [
     ("TIME_LIMIT_90", "time_limit_90"),
 ];
 
-/// Returns the events for a comma-separated list of types, and a warning for each type that has none.
-pub(super) fn translate_mail_types(types: &str) -> (Vec<&'static str>, Vec<String>) {
-    let (mut events, mut warnings) = (Vec::new(), Vec::new());
-    for given in types.split(',').map(str::to_ascii_uppercase) {
-        match MAIL_TYPES.iter().find(|(name, _)| *name == given) {
-            Some((_, names)) => events.extend(names.split(' ')),
-            None if given == "ARRAY_TASKS" => {
-                warnings.push("--mail-type=ARRAY_TASKS has no effect: an array sends one message".to_owned())
-            }
-            None => warnings.push(format!(
-                "--mail-type={given:.40} has no effect: the types are {}",
-                MAIL_TYPES.map(|(name, _)| name).join(", ")
-            )),
-        }
+/// Returns the events for the comma-separated types of `option`.
+pub(super) fn translate_mail_types(option: &SlurmOption) -> Result<Vec<&'static str>, SlurmOptionError> {
+    let mut events = Vec::new();
+    for given in option.value.split(',') {
+        let known = MAIL_TYPES.iter().find(|(name, _)| name.eq_ignore_ascii_case(given));
+        let (_, names) = known
+            .ok_or_else(|| option.invalid("types such as BEGIN, END, FAIL, REQUEUE, TIME_LIMIT or ALL"))?;
+        events.extend(names.split_whitespace());
     }
     // As in Slurm, `NONE` overrides the other types.
-    (if events.contains(&"none") { vec!["none"] } else { events }, warnings)
+    Ok(if events.contains(&"none") { vec!["none"] } else { events })
 }

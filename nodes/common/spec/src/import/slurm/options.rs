@@ -18,6 +18,9 @@ const WITHOUT_VALUE: &str = "contiguous exact external-launcher hold/H ignore-pb
     overlap oversubscribe/s parsable preserve-env/E pty quiet/Q quit-on-interrupt reboot requeue spread-job test-only unbuffered/u use-min-nodes \
     verbose/v whole";
 
+/// The ways to ask for memory, of which a job may use only one.
+pub const SLURM_MEMORY_OPTIONS: [&str; 3] = ["mem", "mem-per-cpu", "mem-per-gpu"];
+
 /// A parsed option of `sbatch` or `srun`, with its full name, without the leading dashes.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct SlurmOption {

@@ -19,8 +19,6 @@ pub struct SbatchCall {
     /// The options on the command line, which override those of the script.
     pub options: Vec<SlurmOption>,
     pub arguments: Vec<String>,
-    /// The classes of the pool, of which `--qos` selects one.
-    pub classes: Vec<String>,
     /// The options that depend on the cluster, and that the caller translates itself.
     pub obeyed: Vec<&'static str>,
     /// The caller is `sbatch`, which never rewrites a script, and obeys its `--wait`, `--parsable` and `--quiet`.
@@ -95,11 +93,14 @@ pub(super) struct BatchScript<'a> {
     pub(super) source: &'a Arc<SourceText>,
     pub(super) options: Vec<(SlurmOption, OptionPlace)>,
     pub(super) notes: Vec<SpecError>,
+    /// The lines with `#PBS` or `#BSUB`, which Slurm obeys too.
+    pub(super) foreign_directives: Vec<OptionPlace>,
 }
 
 impl<'a> BatchScript<'a> {
     fn read(source: &'a Arc<SourceText>) -> Result<Self, SpecError> {
-        let mut script = BatchScript { source, options: Vec::new(), notes: Vec::new() };
+        let mut script =
+            BatchScript { source, options: Vec::new(), notes: Vec::new(), foreign_directives: Vec::new() };
         let mut offset = 0;
         let mut is_head = true;
         for line in source.text.split('\n') {
@@ -129,8 +130,8 @@ impl<'a> BatchScript<'a> {
                     &place,
                     "as in Slurm, `#SBATCH` counts only at the start of a line, and before the first command",
                 );
-            } else if is_head && (text.starts_with("#PBS") || text.starts_with("#BSUB")) {
-                script.warn(&place, "this line has no effect; write it as `#SBATCH`");
+            } else if is_head && (line.starts_with("#PBS") || line.starts_with("#BSUB")) {
+                script.foreign_directives.push(place);
             }
         }
         Ok(script)

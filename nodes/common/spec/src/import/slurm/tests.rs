@@ -35,12 +35,18 @@ fn sbatch_options_translate_to_job_keys() {
         ),
         ("-N2 -G4 --cpus-per-gpu=3", "/resources", json!({"instance_count": 2, "cpus": 6, "gpus": 2})),
         ("--gres=gpu --ntasks-per-gpu=2", "/tidegate/slurm", json!({"ntasks_per_node": 2})),
-        ("--gres=scratch:9,gpu:a100:2", "/tidegate/require/gpu", json!("a100")),
+        ("--gres=gpu:a100:2", "/tidegate/require/gpu", json!("a100")),
         ("--exclusive", "/resources", json!({"instance_count": 1})),
         ("-n4 -G2 --exclusive", "/resources", json!({"instance_count": 1, "cpus": 4, "gpus": 2})),
-        ("-G2 --exclusive=user", "/resources", json!({"instance_count": 1, "cpus": 1, "gpus": 2})),
         ("--requeue --no-requeue", "/environment_variables", json!({"SLURM_NO_REQUEUE": "1"})),
         ("--no-requeue --requeue -A a", "/environment_variables", json!({"SLURM_JOB_ACCOUNT": "a"})),
+        (
+            "-A lab -q long",
+            "/tidegate",
+            json!({"team": "lab", "class": "long", "keep_files": "10Gi", "slurm": {}}),
+        ),
+        ("-p a,b", "/tidegate/partitions", json!(["a", "b"])),
+        ("-m cyclic:block", "/environment_variables", json!({"SLURM_DISTRIBUTION": "cyclic"})),
         ("--mem=0", "/tidegate/slurm", json!({"exclusive": true})),
         ("-a 1-9:2%3", "/tidegate/max_concurrent", json!(3)),
         ("-d afterok:a:b,afternotok:c", "/tidegate/after/2", json!({"run": "c", "on": "failed"})),
@@ -71,7 +77,12 @@ fn unsupported_sbatch_options_are_reported_with_their_line() {
     for (options, is_refused) in [
         ("--mail-type=ARRAY_TASKS", false),
         ("--mail-user=ann", false),
-        ("--gres=ssd:1", false),
+        ("--licenses=matlab", true),
+        ("--tmp=100G", true),
+        ("--exclusive=user", true),
+        ("--reservation=night", true),
+        ("--nodelist=./hosts", true),
+        ("--export=ALL", true),
         ("--gpu-bind=closest", false),
         ("--input=data", true),
         ("--dependency=singleton", true),
@@ -119,6 +130,11 @@ fn invalid_sbatch_options_are_refused() {
         ("--mem=1.5G", "found `1.5G`"),
         ("--signal=USR3@9", "such as USR1@300"),
         ("--signal=X:10", "such as USR1@300"),
+        ("--mem=1G --mem-per-cpu=100", "mutually exclusive"),
+        ("--mem-per-gpu=1G", "needs GPUs"),
+        ("--gres=gpu:1,mps:8", "only `gpu`"),
+        ("--mail-type=DONE", "such as BEGIN"),
+        ("-m plane=2", "`block` or `cyclic`"),
         ("-J", "needs a value"),
         ("-J two words", "`words` is no option"),
         ("-J 'a", "quote"),
@@ -133,14 +149,10 @@ fn invalid_sbatch_options_are_refused() {
 }
 
 #[test]
-fn qos_selects_a_known_class_and_otherwise_has_no_effect() {
-    let call = SbatchCall { classes: vec!["debug".to_owned()], ..SbatchCall::default() };
-    let count_notes =
-        |options| call.convert_text(&script(options), "job.sh").map(|job| (job.notes.len(), job.keys));
-    let (notes, keys) = count_notes("--qos=DEBUG").unwrap();
-    assert_eq!((notes, &keys["tidegate"]["class"]), (0, &json!("debug")));
-    let (notes, keys) = count_notes("--qos=long").unwrap();
-    assert_eq!((notes, keys["tidegate"].get("class")), (1, None));
+fn a_directive_of_pbs_is_refused_unless_it_is_to_be_ignored() {
+    let notes = convert("-c1\n#PBS -l ngpus=1").unwrap().notes;
+    assert!(notes[0].is_unsupported() && notes[0].place().line == Some(4), "{notes:?}");
+    assert!(convert("--ignore-pbs\n#PBS -l ngpus=1").unwrap().notes.is_empty());
 }
 
 #[test]
@@ -148,16 +160,8 @@ fn the_command_line_overrides_the_script() {
     let args = ["-c3", "--mem-per-cpu", "10", "job.sh", "-c4"].map(str::to_owned);
     let (options, rest) = parse_slurm_options(&args, false).unwrap();
     let job = SbatchCall { options, arguments: rest[1..].to_vec(), ..SbatchCall::default() }
-        .convert_text(&script("-n2 -c1 --mem=1G"), "job.sh")
+        .convert_text(&script("-n2 -c1 --mem-per-cpu=1G"), "job.sh")
         .unwrap();
     assert_eq!(job.keys["resources"], json!({"instance_count": 1, "cpus": 6, "memory": "60Mi"}));
     assert_eq!(job.keys["tidegate"]["slurm"]["arguments"], json!(["-c4"]));
-}
-
-#[test]
-fn memory_per_gpu_without_gpus_gives_a_warning() {
-    let note = convert("--mem-per-gpu=1G").unwrap().notes[0].to_string();
-    assert!(note.contains("--mem-per-gpu reserves no memory"), "{note}");
-    assert!(read_str(&script("--mem-per-gpu=1G"), "job.sh", ".").is_ok());
-    assert!(convert("--mem-per-gpu=1G -G2").unwrap().notes.is_empty());
 }

@@ -39,11 +39,23 @@ impl SlurmOption {
         }
     }
 
-    /// Parses the GPU model and count in `[MODEL:]N`, or in `gpu[:MODEL][:N]` among the resources of `--gres`.
+    /// Returns whether `--distribution` takes the tasks round the nodes. Its further levels only bind tasks to cores.
+    pub fn is_cyclic(&self) -> Result<bool, SlurmOptionError> {
+        match self.value.split([':', ',']).next() {
+            Some("cyclic") => Ok(true),
+            Some("block" | "*") => Ok(false),
+            _ => Err(self.invalid("`block` or `cyclic`")),
+        }
+    }
+
+    /// Parses the GPU model and count in `[MODEL:]N`, or in `gpu[:MODEL][:N]` of `--gres`.
     pub fn parse_gpus(&self) -> Result<(Option<&str>, u32), SlurmOptionError> {
-        let mut resources = self.value.split(',').map(|resource| resource.split(':').collect::<Vec<_>>());
         let is_gres = self.name == "gres";
-        let mut of_gpus = resources.by_ref().filter(|parts| !is_gres || parts[0] == "gpu");
+        let resources = self.value.split(',').filter(|one| !is_gres || !["", "none", "NONE"].contains(one));
+        let mut of_gpus = resources.map(|one| one.trim_start_matches("gres:").split(':').collect::<Vec<_>>());
+        if is_gres && of_gpus.clone().any(|parts| parts[0] != "gpu") {
+            return Err(self.invalid("only `gpu`, since no other resource can be reserved"));
+        }
         let Some(parts) = of_gpus.next() else { return Ok((None, 0)) };
         let found = match parts[usize::from(is_gres)..] {
             [] => Some((None, 1)),

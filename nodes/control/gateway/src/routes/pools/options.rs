@@ -39,9 +39,6 @@ pub(super) fn add_to_settings(mut settings: Value, options: &PoolOptions) -> Val
             settings["personal_bookings"]["count"] = count.into();
         }
     }
-    if options.slurm.defaults > 0 {
-        settings["slurm"]["defaults"] = options.slurm.defaults.into();
-    }
     if let Some(name) = &options.slurm.cluster_name {
         settings["slurm"]["cluster_name"] = name.as_str().into();
     }
