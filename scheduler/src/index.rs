@@ -74,6 +74,11 @@ impl Index {
         }
     }
 
+    /// Returns an index that has only a copy of `queues`. With its nodes, that is enough to place a pool's runs.
+    pub(crate) fn of_queues(queues: &BTreeMap<PoolId, Queue>) -> Index {
+        Index { queues: queues.clone(), ..Index::default() }
+    }
+
     /// Adds all nodes of `state` to an index that has none, and marks all pools dirty.
     pub(crate) fn with_nodes(mut self, state: &State) -> Index {
         let nodes = state.nodes().map(|(id, _)| IndexUpdate::Node(id));
@@ -266,10 +271,6 @@ impl Index {
     /// queues.
     pub(crate) fn parts_mut(&mut self) -> (&BTreeMap<PoolId, Queue>, &mut Nodes) {
         (&self.queues, &mut self.nodes)
-    }
-
-    pub(crate) fn queues(&self) -> &BTreeMap<PoolId, Queue> {
-        &self.queues
     }
 
     /// Gives back the capacity that a planning pass took. Must be called before the next entry is applied.

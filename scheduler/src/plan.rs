@@ -1,8 +1,9 @@
 //! What the leader decides: pure functions of state, index and time, bounded by steps and never by a clock.
 //!
-//! The stages, in order: shed nodes above a quota; assign booked GPUs; place queued runs on ready nodes; move runs away
-//! from pools that can get no node; let running attempts give way to bookings and waiting runs, or elastic runs grow;
-//! release nodes that are not needed; request nodes for the remaining runs, and reclaim lent quota for them; drop runs that ended long ago.
+//! The stages, in order: shed nodes above a quota; assign booked GPUs; place queued runs on ready nodes; let running
+//! attempts give way to bookings and waiting runs, or elastic runs grow; release nodes that are not needed; request nodes
+//! for the remaining runs, and reclaim lent quota for them; move runs to other pools and partitions; drop runs that ended
+//! long ago.
 
 pub mod admission;
 mod assertions;
@@ -19,11 +20,14 @@ mod quota;
 mod scaling;
 mod scenario;
 mod stopping;
+mod trial;
 
-use crate::ids::PoolId;
-use crate::ids::RunId;
+use crate::command::Place;
+use crate::ids::{PoolId, RunId};
 use crate::index::{Index, Queue, TakenCapacity};
+use assertions::must_exist;
 pub use cluster::{authority, membership, version};
+use moves::MoveCandidates;
 pub(crate) use moves::deadlines::behind_at;
 pub(crate) use moves::fallback::find_fallback_obstacles;
 pub use moves::run_moves::MoveObstacle;
@@ -34,8 +38,8 @@ use placement::constraints::TimedCharge;
 pub(crate) use placement::eligibility::Eligibility;
 pub(crate) use placement::node_timeline::Window;
 use placement::place::{PoolPlacement, QueuedPool};
-use placement::running_limit::RunningLimits;
 pub(crate) use placement::running_limit::find_reserved_gang;
+use placement::running_limit::{RunningLimit, RunningLimits};
 pub(crate) use placement::timeline::{PoolInPass, PoolTimeline};
 use placement::unplaced::Unplaced;
 pub(crate) use queue::queue_walk::QueueWalk;
@@ -43,7 +47,7 @@ pub(crate) use queue::shares::PoolShares;
 pub(crate) use quota::reclaim::count_protected_borrowers;
 pub(crate) use scaling::node_count::{elements_on, elements_per_node};
 use scaling::node_request::NodeRequest;
-use scaling::pool_growth::{Growth, PoolsView};
+use scaling::pool_growth::Growth;
 use scaling::scale::ScaledPool;
 pub(crate) use scenario::PoolScenario;
 use std::collections::BTreeSet;
@@ -72,34 +76,39 @@ pub(crate) fn plan_ahead(
     index: &mut Index,
     dirty: &BTreeSet<PoolId>,
 ) -> (Plan, Vec<TakenCapacity>) {
-    let mut pass = PlanningPass {
-        input,
-        plan: Plan::default(),
-        taken: Vec::new(),
-        requests: Vec::new(),
-        started: Vec::new(),
-        growth: Growth::of(input),
-    };
-    prepare_pass(input, index, &mut pass.growth, &mut pass.plan);
+    let mut pass = PlanningPass::new(input, PassDepth::Whole);
+    prepare_pass(input, index, &mut pass.plan);
 
-    let arrivals = moves::fallback::list_arrivals(input, index);
-    let pools = order_pools(input, dirty, &arrivals);
-    pass.growth.arrivals = arrivals;
+    let first = input.state.turn(input.now);
     let mut limits = RunningLimits::default();
-    for id in pools {
+    for &id in dirty.range(first..).chain(dirty.range(..first)) {
         pass.plan_pool(id, index, &mut limits);
     }
 
-    let PlanningPass { mut plan, taken, requests, mut growth, .. } = pass;
-    plan_across_pools(input, index, &mut growth, &mut plan);
-    quota::grant::grant(input, index, requests, &mut plan);
+    // The pools' own runs get their nodes first. Runs from other pools get what is left.
+    let PlanningPass { mut plan, taken, mut requests, mut growth, candidates, .. } = pass;
+    scaling::rental_trials::drop_outdated(input, index, &mut growth, &mut requests, &plan);
+    let vm_quota = quota::grant::grant(input, index, requests, &mut plan);
+    if input.drain == DrainMode::No {
+        scaling::serverless_pools::delete_unused(input, &mut plan);
+        moves::decide(input, index, candidates, vm_quota, &mut plan);
+    }
     cluster::retention::retain(input, &mut plan);
     (plan, taken)
+}
+
+/// How many stages of a pool a pass runs.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum PassDepth {
+    /// Starts and stops, which is all that a [trial] reads.
+    StartsAndStops,
+    Whole,
 }
 
 /// What a pass carries from one pool to the next.
 struct PlanningPass<'a> {
     input: &'a PlanInput<'a>,
+    depth: PassDepth,
     plan: Plan,
     taken: Vec<TakenCapacity>,
     /// The pools' requests for nodes, which are granted together at the end.
@@ -107,10 +116,24 @@ struct PlanningPass<'a> {
     /// The starts so far that have a known end, at which they give their quota back.
     started: Vec<TimedCharge>,
     growth: Growth<'a>,
+    candidates: MoveCandidates,
 }
 
-impl PlanningPass<'_> {
-    /// Runs the stages of the pool `id`: starts, moves, stops and scaling.
+impl<'a> PlanningPass<'a> {
+    fn new(input: &'a PlanInput<'a>, depth: PassDepth) -> PlanningPass<'a> {
+        PlanningPass {
+            input,
+            depth,
+            plan: Plan::default(),
+            taken: Vec::new(),
+            requests: Vec::new(),
+            started: Vec::new(),
+            growth: Growth::of(input),
+            candidates: MoveCandidates::default(),
+        }
+    }
+
+    /// Runs the stages of the pool `id`: starts, stops and scaling.
     fn plan_pool(&mut self, id: PoolId, index: &mut Index, limits: &mut RunningLimits) {
         let input = self.input;
         let plan = &mut self.plan;
@@ -119,18 +142,12 @@ impl PlanningPass<'_> {
         // A pool is also marked as changed when it is deleted.
         let Some(pool) = input.state.pool(id) else { return };
 
-        // A run that has moved is charged but holds no GPUs yet, which would hide their model, and what its team does not lend.
-        if (!growth.moved.is_empty() && growth.quota.may_withhold()) || growth.is_model_quota_unknown(pool) {
-            plan.unfinished.insert(id);
-            return;
-        }
-
         // Deadlines and bookings hold even while the cluster is drained, but nothing starts then.
         stopping::drain_deadlines::vacate(input, index.pool_nodes(id), plan);
         let bookings = bookings::list_planned(input, id);
         bookings::enforce(input, &bookings, plan);
         if input.drain > DrainMode::No {
-            give_notices(PoolInPass { input, id, pool, nodes: index.nodes() }, None, &bookings, plan);
+            give_notices(input, &bookings, plan);
             scaling::scale::drain(input, index.pool_nodes(id), plan);
             return;
         }
@@ -143,10 +160,9 @@ impl PlanningPass<'_> {
         let empty_queue = Queue::default();
         let queue = queues.get(&id).or((!elastic.is_empty()).then_some(&empty_queue));
 
-        // Start what fits, and move the rest to fallbacks if the pool can get no nodes for it.
+        // Start what fits.
         let open = growth.nodes(id, pool);
         let taken_before = self.taken.len();
-        let first_command = plan.commands.len();
         let mut unplaced = Unplaced::default();
         if let Some(queue) = queue
             && !pool.deleting
@@ -158,66 +174,68 @@ impl PlanningPass<'_> {
             let queued =
                 QueuedPool { id, pool, queue, growth: new_nodes, constraints, bookings: bookings.clone() };
             let placement = PoolPlacement::new(input, queued, nodes, &mut self.taken, limit);
-            unplaced = placement.place(elastic, &switchable, plan);
+            unplaced = placement.place(elastic, None, plan);
             unplaced = unplaced.within(input, pool, limit, !plan.unfinished.contains(&id));
 
             unplaced.hand_over_quota(input, pool, &mut growth.quota, plan);
             if let Some(constraints) = &unplaced.constraints {
                 self.started.clone_from(&constraints.started);
             }
-            moves::fallback::fall_back(input, id, pool, PoolsView { queues, nodes }, &unplaced, growth, plan);
         }
+        let view = PoolInPass { input, id, pool, nodes };
+        self.candidates.add(view, &unplaced, switchable, growth, plan);
 
         // Stop runs for a booking, or else for a waiting run. The latter needs the result of the whole queue.
-        let view = PoolInPass { input, id, pool, nodes };
-        let has_notices = give_notices(view, queue, &bookings, plan);
-        if !has_notices && !plan.unfinished.contains(&id) {
+        if !give_notices(input, &bookings, plan) && !plan.unfinished.contains(&id) {
             let has_started = self.taken.len() > taken_before;
-            let Growth { quota, arrivals, .. } = &*growth;
-            let stage = StopStage { view, unplaced: &unplaced, elastic, open, has_started, quota, arrivals };
-            stage.decide(plan).pass_on(pool, &mut unplaced, growth);
+            let first_command = plan.commands.len();
+            let stage =
+                StopStage { view, unplaced: &unplaced, elastic, open, has_started, quota: &growth.quota };
+            let effects = stage.decide(plan);
+            plan.mark_stops(id, first_command);
+
+            unplaced.nodes_for_stops = effects.missing_nodes;
+            for (run, places) in &effects.claims {
+                unplaced.kept.extend(places.iter().map(|place| place.node));
+                pay_claim(view, *run, places, growth, limit);
+            }
         }
-        moves::partitions::switch_partition(view, &switchable, &unplaced, first_command, plan);
+        if self.depth == PassDepth::StartsAndStops {
+            return;
+        }
         queue::overruns::record_overrun(view, plan);
 
-        let scaled = ScaledPool { id, pool, nodes, growth: open };
-        self.requests.extend(scaling::scale::scale(input, scaled, &unplaced, plan));
+        let scaled = ScaledPool { id, pool, nodes, queues, growth: open };
+        for request in scaling::scale::scale(input, scaled, &unplaced, plan) {
+            if let Some(gang) = request.gang {
+                pay_claim(view, gang, &[], growth, limit);
+            }
+            self.requests.push(request);
+        }
 
         // Backfill, preemption and the growth of other pools also depend on time, so plan again even if nothing happens.
         plan.waits |= !unplaced.is_empty() || unplaced.has_blocked;
     }
 }
 
-/// Makes the decisions that need all pools' starts: moves for deadlines and back home, and the deletion of unused pools.
-fn plan_across_pools(input: &PlanInput<'_>, index: &Index, growth: &mut Growth<'_>, plan: &mut Plan) {
-    if input.drain == DrainMode::No {
-        scaling::serverless_pools::delete_unused(input, plan);
-        moves::deadlines::keep_deadlines(input, index, growth, plan);
-        moves::fallback::move_guests(input, index, growth, plan);
-    }
-}
-
-/// Orders the pools of a pass. Those to which runs have just moved come first, so that no other run takes their quota.
-/// So do those with a claim that needs a slot of its workspace.
-fn order_pools(input: &PlanInput<'_>, dirty: &BTreeSet<PoolId>, arrivals: &[RunId]) -> Vec<PoolId> {
-    let first = input.state.turn(input.now);
-    let mut hosts = BTreeSet::from_iter(arrivals.iter().filter_map(|id| Some(input.state.run(*id)?.pool)));
-    for (_, claim) in input.state.claims() {
-        if input.state.pool(claim.pool).is_some_and(|pool| input.state.limits_running(pool.workspace)) {
-            hosts.insert(claim.pool);
-        }
-    }
-    let (mut pools, others): (Vec<PoolId>, _) =
-        dirty.range(first..).chain(dirty.range(..first)).partition(|id| hosts.contains(id));
-    pools.extend(others);
-    pools
+/// Takes the quota and the slots of a new claim on `places`, or on new nodes, from what the later pools may use.
+fn pay_claim(
+    view: PoolInPass<'_>,
+    id: RunId,
+    places: &[Place],
+    growth: &mut Growth<'_>,
+    limit: &mut RunningLimit,
+) {
+    let Some(run) = must_exist(view.input.state.run(id)) else { return };
+    growth.charge_claim(id, view.pool, places);
+    limit.take(id, if places.is_empty() { run.members() } else { places.len() as u32 });
 }
 
 /// Makes the decisions that do not depend on any pool's queue.
-fn prepare_pass(input: &PlanInput<'_>, index: &Index, growth: &mut Growth<'_>, plan: &mut Plan) {
+fn prepare_pass(input: &PlanInput<'_>, index: &Index, plan: &mut Plan) {
     quota::over_quota::shed(input, plan);
     quota::over_quota::enforce_caps(input, index, plan);
     quota::over_quota::shed_unpaid(input, index, plan);
     placement::claims::release_unused(input, plan);
-    queue::deferred::begin_due_runs(input, growth, plan);
+    queue::deferred::begin_due_runs(input, plan);
 }

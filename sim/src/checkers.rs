@@ -75,7 +75,7 @@ pub(crate) fn all() -> Vec<Box<dyn Checker>> {
         Box::new(placement::best_nodes_are_taken::BestNodesAreTaken),
         Box::new(quota::quota_is_kept::QuotaIsKept::default()),
         Box::new(quota::budgets_restart::BudgetsRestart),
-        Box::new(quota::limits_are_kept::LimitsAreKept),
+        Box::new(quota::limits_are_kept::LimitsAreKept::default()),
         Box::new(quota::limits_are_rechecked::LimitsAreRechecked),
         Box::new(runs::holds_are_kept::HoldsAreKept::default()),
         Box::new(runs::dependencies_are_kept::DependenciesAreKept::default()),

@@ -23,6 +23,8 @@ pub(crate) struct ExploredCase {
     pub(crate) partitions: [GpuSet; PARTITIONS],
     pub(crate) events: Vec<CaseEvent>,
     pub(crate) report_order: ReportOrder,
+    /// The quota of the shared VM family in GPUs, for dedicated and for low-priority VMs.
+    pub(crate) family_quota: [Option<u32>; 2],
     /// A rule with which the case is played again, and which must change nothing.
     pub(crate) inert_rule: Option<InertRule>,
 }
@@ -97,6 +99,12 @@ pub(crate) enum CaseAction {
         gpus: Option<u32>,
         runs: Option<u32>,
     },
+    MaxRunning(u32),
+    /// For `length`, the provider refuses a VM while a scaling pool has `stock` of them.
+    StockOut {
+        stock: usize,
+        length: Seconds,
+    },
     Book {
         holder: Option<usize>,
         target: BookedTarget,
@@ -142,6 +150,8 @@ pub(crate) struct CaseSubmission {
     uneven: UnevenWords,
     /// Whether the program uses its whole grace period.
     pub(crate) is_slow: bool,
+    /// Whether each member asks for a whole node, whatever its size.
+    pub(crate) is_whole: bool,
     /// Whether the program exits with an error at a notice, and as soon as another member gets one.
     pub(crate) is_fragile: bool,
 }
@@ -180,6 +190,7 @@ impl ExploredCase {
                     [("newest-first", ReportOrder::NewestFirst), ("together", ReportOrder::Together)];
                 self.report_order = words.take_choice("order", &orders)?;
             }
+            "vm-quota" => self.family_quota[usize::from(words.take_flag("spot"))] = words.take_number("gpus"),
             "compare" => {
                 let rules = [("limit", InertRule::Limit), ("booking", InertRule::Booking)];
                 self.inert_rule = Some(words.take_choice("with", &rules)?);
@@ -205,6 +216,8 @@ impl ExploredCase {
         self.supplies.push(supply);
         self.cluster.pools.push(TinyPool {
             is_rented: matches!(supply, FixedVms | ScalingVms),
+            boot_time: words.take_number("boot").filter(|_| supply == ScalingVms).unwrap_or(0),
+            shares_family: words.take_flag("family") && supply == ScalingVms,
             order: words.take_choice("order", &orders).unwrap_or_default(),
             backfill: words.take_choice("backfill", &backfills).unwrap_or_default(),
             preempts_by_band: by_share.is_some(),
@@ -276,6 +289,11 @@ impl ExploredCase {
             "each-user" => {
                 CaseAction::UserQuota { gpus: words.take_number("gpus"), runs: words.take_number("runs") }
             }
+            "workspace" => CaseAction::MaxRunning(words.take_number("running")?),
+            "stock" => CaseAction::StockOut {
+                stock: words.take_number("vms").unwrap_or(0),
+                length: words.take_number("for").unwrap_or(600),
+            },
             "book" | "maintain" => CaseAction::Book {
                 holder: (verb == "book").then_some(team),
                 target: node

@@ -9,6 +9,7 @@ mod inert_rule;
 mod loans;
 mod observation;
 mod provider;
+mod rentals;
 
 use crate::case::{CaseAction, CaseSubmission, ExploredCase, InertRule};
 use crate::spec::cluster::{CLUSTER_OWNER, TinyCluster};
@@ -17,6 +18,7 @@ use crate::spec::gpu_set::GpuSet;
 use crate::spec::rest::StartChance;
 use crate::spec::{HOUR, Seconds};
 pub(crate) use observation::TracedDecision;
+use rentals::{StockOut, TinyRental};
 use std::collections::{BTreeMap, BTreeSet};
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use tidegate_scheduler::command::{ClientCommand, Command, Entry, PlanCommand};
@@ -41,7 +43,7 @@ pub(crate) struct CaseResult {
     pub(crate) decisions: Vec<TracedDecision>,
     /// Whether a run waited while the cluster was at rest.
     pub(crate) has_wait: bool,
-    pub(crate) has_greedy_miss: bool,
+    pub(crate) has_hidden_start: bool,
 }
 
 /// Plays `case`, and checks all properties.
@@ -72,6 +74,8 @@ struct CaseDriver<'a> {
     pool_ids: Vec<PoolId>,
     /// For each node of the case, the machine or VM that stands there now.
     node_ids: Vec<Option<NodeId>>,
+    rentals: Vec<Option<TinyRental>>,
+    stock_out: Option<StockOut>,
     /// For each submission so far, the run, unless it was refused.
     runs: Vec<(Option<RunId>, &'a CaseSubmission)>,
     /// The name of each booking in `cluster`.
@@ -114,6 +118,8 @@ impl<'a> CaseDriver<'a> {
             cluster: case.cluster.clone(),
             pool_ids: Vec::new(),
             node_ids: vec![None; case.cluster.nodes.len()],
+            rentals: vec![None; case.cluster.nodes.len()],
+            stock_out: None,
             runs: Vec::new(),
             booking_names: Vec::new(),
             unhealthy: GpuSet::NONE,
@@ -185,11 +191,14 @@ impl<'a> CaseDriver<'a> {
         // The scheduler does not foresee that a budget runs out.
         if self.cluster.spend_until(time) {
             self.cluster.release_promises();
+            self.excuse_rentals();
         }
     }
 
     fn is_at_rest(&self) -> bool {
-        self.report_times.is_empty() && self.cluster.now >= self.cooldown_ends
+        self.report_times.is_empty()
+            && self.list_provider_times().next().is_none()
+            && self.cluster.now >= self.cooldown_ends
     }
 
     /// Lists the times at which the rules change for some run, although nobody acts.
@@ -209,16 +218,22 @@ impl<'a> CaseDriver<'a> {
 
     fn find_next_wakeup(&self) -> Option<Seconds> {
         let own = self.report_times.values().copied().chain(self.next_pass).chain([self.cooldown_ends]);
-        own.chain(self.list_milestones()).filter(|time| *time > self.cluster.now).min()
+        own.chain(self.list_provider_times())
+            .chain(self.find_recovery())
+            .chain(self.list_milestones())
+            .filter(|time| *time > self.cluster.now)
+            .min()
     }
 
     fn wake_at(&mut self, time: Seconds) {
         self.set_time(time);
         if self.list_milestones().any(|milestone| milestone == time) {
             self.release_promises_for_waiting_runs();
+            self.excuse_rentals();
         }
         self.drop_ended_bookings();
         self.report_completions();
+        self.finish_provider_calls();
         if !self.report_stops() {
             self.plan_until_quiet();
         }
@@ -288,13 +303,14 @@ impl<'a> CaseDriver<'a> {
         if !self.is_at_rest() || self.inert_rule.is_some() || self.passes >= MAX_PASSES {
             return;
         }
+        self.check_rentals();
         let mut breaches = Vec::new();
         self.cluster.check_rest(&mut breaches);
         for run in self.cluster.list_waiting() {
             self.result.has_wait = true;
             match self.cluster.find_chance(run) {
                 StartChance::None => {}
-                StartChance::GreedyMiss => self.result.has_greedy_miss = true,
+                StartChance::Hidden => self.result.has_hidden_start = true,
                 StartChance::Certain(breach) => breaches.push(breach),
             }
         }
@@ -304,6 +320,8 @@ impl<'a> CaseDriver<'a> {
     fn record(&mut self, breach: PropertyBreach) {
         if self.result.breaches.iter().all(|known| (known.kind, known.run) != (breach.kind, breach.run)) {
             let breach = breach
+                .with_if(self.stock_out.is_some(), "stock-out")
+                .with_if(self.cluster.pools.iter().any(|pool| pool.boot_time > 0), "boot-time")
                 .with_if(self.node_ids.contains(&None), "unrented-node")
                 .with_if(!self.cluster.for_one_user.is_empty(), "one-user")
                 .with_if(!self.cluster.for_owners.is_empty(), "for-owners");

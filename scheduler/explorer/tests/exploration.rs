@@ -1,30 +1,41 @@
-//! Plays many cases, counts what happens in them, and reports each new kind of failure as a minimal case.
+//! Plays many cases, counts what happens in them, and reports each kind of failure as a minimal case.
 
 use crate::case::ExploredCase;
 use crate::driver::{CaseResult, play};
-use crate::known_failures::{KNOWN_FAILURES, KnownFailure, find_entry};
 use crate::shrink::shrink;
-use crate::spec::finding::{BreachKind, PropertyBreach};
+use crate::spec::finding::{BreachGravity, BreachKind, PropertyBreach};
 use std::collections::{BTreeMap, BTreeSet};
-use std::fmt::{self, Write};
+use std::fmt;
 use std::time::Instant;
 
-/// The highest rate of greedy misses, in thousandths of the cases in which a run waits.
-const MAX_GREEDY_MISSES: u64 = 25;
+/// The highest rate of starts that need a rearrangement, in thousandths of the cases in which a run waits.
+const MAX_HIDDEN_STARTS: u64 = 25;
+/// At most one in this many samples may have a greedy miss.
+const SAMPLES_PER_MISS: u64 = 10_000;
+/// At most one in this many samples may have a needless or a costlier victim, which loses work.
+const SAMPLES_PER_VICTIM: u64 = 100_000;
 /// Shrinking a case takes up to a few hundred plays, and one fault can fail thousands of cases.
 const MAX_REPORTS_PER_KIND: usize = 12;
 /// A case that never comes to rest has hundreds of decisions.
 const MAX_SHOWN_DECISIONS: usize = 60;
 
+/// How a search treats the choices that a greedy planner may get wrong.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum GreedyMisses {
+    Forbidden,
+    /// They may occur at a low rate.
+    Counted,
+}
+
 #[derive(Default)]
 struct ExplorationTally {
     cases: u64,
     cases_with_waits: u64,
-    cases_with_greedy_misses: u64,
-    /// The number of breaches that each known failure covers.
-    known: BTreeMap<usize, u64>,
-    /// The breaches that no known failure covers, by kind and facts, each with their number and the shortest case.
-    unknown: BTreeMap<(BreachKind, BTreeSet<&'static str>), (u64, String)>,
+    cases_with_hidden_starts: u64,
+    /// The number of cases that have a breach of each gravity.
+    failed: BTreeMap<BreachGravity, u64>,
+    /// The breaches by gravity, kind and facts, each with their number and the shortest case.
+    breaches: BTreeMap<(BreachGravity, BreachKind, BTreeSet<&'static str>), (u64, String)>,
 }
 
 /// Plays the text of a case, and panics if it is malformed.
@@ -47,12 +58,27 @@ fn shrink_case(text: &str, selects: impl Fn(&PropertyBreach) -> bool) -> String 
     shrink(text, |text| ExploredCase::parse(text).is_ok_and(|case| play(&case).breaches.iter().any(&selects)))
 }
 
-/// Plays `cases` and prints the counts. Panics with minimal cases if anything but a known failure has occurred.
-pub(crate) fn assert_no_new_failure(cases: impl Iterator<Item = String>) {
-    let (start, mut tally) = (Instant::now(), ExplorationTally::default());
-    cases.for_each(|text| tally.explore(text));
+/// Plays `cases` and prints the counts. Panics with minimal cases if there is a fault, or if there are too many `misses`.
+pub(crate) fn assert_properties_hold_in(cases: impl Iterator<Item = String>, misses: GreedyMisses) {
+    let start = Instant::now();
+    let mut tally = ExplorationTally::default();
+    for text in cases {
+        tally.explore(text);
+    }
     println!("{tally}{:.0} cases a second", tally.cases as f64 / start.elapsed().as_secs_f64());
-    tally.assert_success();
+
+    let kinds = BTreeSet::from_iter(tally.breaches.keys().map(|(gravity, kind, _)| (*gravity, *kind)));
+    let excessive = kinds
+        .into_iter()
+        .filter(|(gravity, _)| tally.count(*gravity) > tally.count_allowed(*gravity, misses));
+    let report = String::from_iter(excessive.map(|(gravity, kind)| tally.describe_kind(gravity, kind)));
+    assert!(report.is_empty(), "the planner and the specification disagree:\n{report}");
+
+    // A few cases say nothing about a rate.
+    assert!(
+        tally.cases_with_hidden_starts * 1000 <= tally.cases_with_waits.max(1000) * MAX_HIDDEN_STARTS,
+        "more than {MAX_HIDDEN_STARTS} in 1000 cases with a wait have a start that needs a rearrangement"
+    );
 }
 
 impl ExplorationTally {
@@ -60,14 +86,14 @@ impl ExplorationTally {
         let result = play_text(&text);
         self.cases += 1;
         self.cases_with_waits += u64::from(result.has_wait);
-        self.cases_with_greedy_misses += u64::from(result.has_greedy_miss);
+        self.cases_with_hidden_starts += u64::from(result.has_hidden_start);
+        for gravity in BTreeSet::from_iter(result.breaches.iter().map(PropertyBreach::rate)) {
+            *self.failed.entry(gravity).or_default() += 1;
+        }
+
         for breach in result.breaches {
-            if let Some(entry) = find_entry(&breach) {
-                *self.known.entry(entry).or_default() += 1;
-                continue;
-            }
-            let (count, shortest) =
-                self.unknown.entry((breach.kind, breach.facts)).or_insert_with(|| (0, text.clone()));
+            let key = (breach.rate(), breach.kind, breach.facts);
+            let (count, shortest) = self.breaches.entry(key).or_insert_with(|| (0, text.clone()));
             *count += 1;
             if text.len() < shortest.len() {
                 shortest.clone_from(&text);
@@ -75,59 +101,52 @@ impl ExplorationTally {
         }
     }
 
-    /// Lists the kinds of breach that no known failure covers.
-    fn list_new_kinds(&self) -> BTreeSet<BreachKind> {
-        self.unknown.keys().map(|(kind, _)| *kind).collect()
+    fn count(&self, gravity: BreachGravity) -> u64 {
+        self.failed.get(&gravity).copied().unwrap_or(0)
     }
 
-    fn has_too_many_misses(&self) -> bool {
-        // A few cases say nothing about a rate.
-        self.cases_with_greedy_misses * 1000 > self.cases_with_waits.max(1000) * MAX_GREEDY_MISSES
-    }
-
-    fn assert_success(&self) {
-        let mut report = String::new();
-        for kind in self.list_new_kinds() {
-            let mut groups: Vec<_> = self.unknown.iter().filter(|((other, _), _)| *other == kind).collect();
-            groups.sort_by_key(|((_, facts), _)| facts.len());
-            let total: u64 = groups.iter().map(|(_, (count, _))| count).sum();
-            writeln!(report, "\n{total} breaches of the kind {kind:?}").expect("a string can grow");
-            let mut shown = BTreeSet::new();
-            for ((_, facts), (_, text)) in groups {
-                // A case with more facts than one that is shown is most likely the same failure.
-                if shown.len() < MAX_REPORTS_PER_KIND
-                    && !shown.iter().any(|fewer: &BTreeSet<_>| fewer.is_subset(facts))
-                {
-                    let is_same = |breach: &PropertyBreach| {
-                        breach.kind == kind && breach.facts.is_subset(facts) && find_entry(breach).is_none()
-                    };
-                    let minimal = shrink_case(text, is_same);
-                    shown.extend(
-                        play_text(&minimal).breaches.into_iter().find(is_same).map(|breach| breach.facts),
-                    );
-                    report += &format!("\n{}", describe(&minimal));
-                }
-            }
+    fn count_allowed(&self, gravity: BreachGravity, misses: GreedyMisses) -> u64 {
+        match (gravity, misses) {
+            (BreachGravity::Fault, _) | (_, GreedyMisses::Forbidden) => 0,
+            (BreachGravity::NeedlessLoss, GreedyMisses::Counted) => self.cases.div_ceil(SAMPLES_PER_VICTIM),
+            (BreachGravity::GreedyMiss, GreedyMisses::Counted) => self.cases.div_ceil(SAMPLES_PER_MISS),
         }
-        assert!(report.is_empty(), "the planner and the specification disagree:\n{report}");
-        assert!(
-            !self.has_too_many_misses(),
-            "more than {MAX_GREEDY_MISSES} in 1000 cases with a wait have a greedy miss"
-        );
+    }
+
+    /// Describes the breaches of one kind by minimal cases.
+    fn describe_kind(&self, gravity: BreachGravity, kind: BreachKind) -> String {
+        let mut groups =
+            Vec::from_iter(self.breaches.iter().filter(|(key, _)| (key.0, key.1) == (gravity, kind)));
+        groups.sort_by_key(|((.., facts), _)| facts.len());
+        let total: u64 = groups.iter().map(|(_, (count, _))| count).sum();
+        let mut report = format!("\n{total} breaches of the kind {kind:?}\n");
+
+        let mut shown = BTreeSet::new();
+        for ((.., facts), (_, text)) in groups {
+            // A case with more facts than one that is shown is most likely the same failure.
+            if shown.len() >= MAX_REPORTS_PER_KIND
+                || shown.iter().any(|fewer: &BTreeSet<_>| fewer.is_subset(facts))
+            {
+                continue;
+            }
+            let is_same = |breach: &PropertyBreach| {
+                (breach.rate(), breach.kind) == (gravity, kind) && breach.facts.is_subset(facts)
+            };
+            let minimal = shrink_case(text, is_same);
+            shown.extend(play_text(&minimal).breaches.into_iter().find(is_same).map(|breach| breach.facts));
+            report += &format!("\n{}", describe(&minimal));
+        }
+        report
     }
 }
 
 impl fmt::Display for ExplorationTally {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let ExplorationTally { cases, cases_with_waits, cases_with_greedy_misses, .. } = self;
-        writeln!(
-            f,
-            "{cases} cases, {cases_with_waits} with a wait, {cases_with_greedy_misses} with a greedy miss"
-        )?;
-        for (entry, count) in &self.known {
-            let KnownFailure { fault, pattern, .. } = &KNOWN_FAILURES[*entry];
-            writeln!(f, "{count:>7} known: {fault} [{pattern}]")?;
-        }
-        Ok(())
+        let ExplorationTally { cases, cases_with_waits, cases_with_hidden_starts, .. } = self;
+        writeln!(f, "{cases} cases, {cases_with_waits} with a wait")?;
+        writeln!(f, "{cases_with_hidden_starts:>7} with a start that needs a rearrangement")?;
+        writeln!(f, "{:>7} with a greedy miss", self.count(BreachGravity::GreedyMiss))?;
+        writeln!(f, "{:>7} with a needless or costlier victim", self.count(BreachGravity::NeedlessLoss))?;
+        writeln!(f, "{:>7} with a fault", self.count(BreachGravity::Fault))
     }
 }

@@ -8,7 +8,7 @@ use crate::draft::CaseDraft;
 pub(crate) type DraftFeature = fn(&mut CaseDraft<'_>);
 
 /// Each feature has a name, and the percentage of samples that have it on average. Those that lead to stops are frequent.
-pub(crate) const FEATURES: [(&str, u64, DraftFeature); 45] = [
+pub(crate) const FEATURES: [(&str, u64, DraftFeature); 50] = [
     ("gang", 30, |draft| draft.mark_run(&["nodes=2"], &["nodes=3", "nodes=2 distinct", "nodes=2 fragile"])),
     ("array", 15, |draft| draft.mark_run(&["count=3"], &["count=2", "count=5 time=600"])),
     ("elastic", 45, |draft| {
@@ -153,7 +153,42 @@ pub(crate) const FEATURES: [(&str, u64, DraftFeature); 45] = [
         draft
             .mark_each_node(["one-user", "one-user"], &["one-user", "one-user", "one-user", "for-owners", ""])
     }),
+    ("whole nodes", 10, |draft| draft.mark_run(&["whole"], &["whole", "whole nodes=2"])),
+    ("running limit", 8, |draft| {
+        let limit = draft.pick(&[2], &[1, 3, 4]);
+        draft.add_early_event(format!("workspace running={limit}"));
+    }),
+    ("boot time", 8, |draft| {
+        draft.mark_pool(&["kind=scaling boot=20"], &["kind=scaling boot=100"]);
+        if draft.is_drawn(2) {
+            draft.add_pool("kind=scaling boot=40", 2);
+        }
+    }),
+    ("stock-out", 5, |draft| {
+        draft.mark_pool(&["kind=scaling"], &["kind=scaling boot=20"]);
+        let stock = draft.pick(&[1], &[0, 2]);
+        draft.add_early_event(format!("stock vms={stock}"));
+    }),
+    ("VM quota", 5, add_vm_quota),
 ];
+
+/// Two scaling pools share a VM family, which has a quota for each tier.
+fn add_vm_quota(draft: &mut CaseDraft<'_>) {
+    draft.mark_pool(&["kind=scaling family"], &["kind=scaling family", "kind=scaling family spot"]);
+    let words = draft
+        .pick(&["kind=scaling family"], &["kind=scaling family access=open", "kind=scaling family spot"]);
+    let gpus = draft.pick(&[2], &[1, 4]);
+    draft.add_pool(words, gpus);
+    if draft.is_drawn(2) {
+        draft.mark_run(&["pool=2"], &[]);
+    }
+
+    let limit = draft.pick(&[2], &[1, 3, 4, 6]);
+    draft.add_header(format!("vm-quota gpus={limit}"));
+    if draft.is_drawn(2) {
+        draft.add_header(format!("vm-quota spot gpus={limit}"));
+    }
+}
 
 fn add_times(draft: &mut CaseDraft<'_>) {
     let patterns = [["time=600", "time=3600", "time=300"], ["time=600", "time=600", "time=3600"]];

@@ -6,7 +6,6 @@ mod driver;
 mod exploration;
 mod features;
 mod fixed_cases;
-mod known_failures;
 #[cfg(feature = "mutants")]
 mod mutants;
 mod regressions;

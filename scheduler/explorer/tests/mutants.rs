@@ -1,8 +1,7 @@
-//! Switches on the core's known bugs one at a time. The explorer must find each, in spite of its known failures.
+//! Switches on the core's known bugs one at a time. The explorer must find each.
 
 use crate::draft::sample;
 use crate::exploration::play_text;
-use crate::known_failures::find_entry;
 use crate::spec::finding::BreachKind;
 use tidegate_scheduler::mutants::{self, Mutant};
 
@@ -54,7 +53,7 @@ const MAX_CASES: u64 = 30_000;
 /// Returns the kind of a breach that `mutant` causes in a case which has none without it.
 fn find_breach(mutant: Mutant, text: &str) -> Option<BreachKind> {
     let breaches = mutants::with(Some(mutant), || play_text(text).breaches);
-    let breach = breaches.iter().find(|breach| find_entry(breach).is_none())?;
+    let breach = breaches.first()?;
     play_text(text).breaches.is_empty().then_some(breach.kind)
 }
 

@@ -1,7 +1,7 @@
 //! The searches of `make explore`, which take too long for every test run.
 
 use crate::draft::{list_pair_cases, sample};
-use crate::exploration::{assert_no_new_failure, describe};
+use crate::exploration::{GreedyMisses, assert_properties_hold_in, describe};
 use std::str::FromStr;
 use std::time::{Duration, Instant, SystemTime};
 
@@ -12,7 +12,7 @@ fn read_variable<T: FromStr>(name: &str) -> Option<T> {
 
 #[test]
 fn the_properties_hold_in_all_cases_of_each_pair() {
-    assert_no_new_failure(list_pair_cases());
+    assert_properties_hold_in(list_pair_cases(), GreedyMisses::Forbidden);
 }
 
 #[test]
@@ -21,12 +21,15 @@ fn the_properties_hold_in_chosen_or_fresh_cases() {
         let text =
             std::fs::read_to_string(&path).unwrap_or_else(|error| panic!("cannot read {path}: {error}"));
         println!("{}", describe(&text));
-        return assert_no_new_failure(std::iter::once(text));
+        return assert_properties_hold_in(std::iter::once(text), GreedyMisses::Forbidden);
     }
     let length = Duration::from_secs_f64(60.0 * read_variable("EXPLORE_MINUTES").unwrap_or(1.0));
     let since_1970 = SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default();
     let first: u64 = read_variable("EXPLORE_SEED").unwrap_or(since_1970.as_micros() as u64);
     println!("exploring from SEED={first}");
     let start = Instant::now();
-    assert_no_new_failure((first..).take_while(|_| start.elapsed() < length).map(sample));
+    assert_properties_hold_in(
+        (first..).take_while(|_| start.elapsed() < length).map(sample),
+        GreedyMisses::Counted,
+    );
 }

@@ -47,10 +47,10 @@ const DAY: Seconds = 24 * HOUR;
 pub(crate) const COOLDOWN: Seconds = 10;
 /// A run whose start is unknown gets a reservation after this wait.
 const RESERVATION_WAIT: Seconds = HOUR;
-/// A run that has moved to another pool or partition may stay there for this long.
+/// A run that has moved to another pool may stay there for this long.
 const SETTLING_TIME: Seconds = 30;
-/// The scheduler expects a new VM after this time, although those of the cases boot at once.
-const EXPECTED_BOOT_TIME: Seconds = 60;
+/// The scheduler expects a new VM after this time, until it has seen one boot.
+pub(crate) const EXPECTED_BOOT_TIME: Seconds = 60;
 /// An elastic run is resized "just after a checkpoint" within this time of one.
 const FRESH_FOR_RESIZE: Seconds = 120;
 /// An elastic run on VMs may grow without a checkpoint for this long after its start, while further VMs arrive.

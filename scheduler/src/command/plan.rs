@@ -147,6 +147,15 @@ pub enum PlanCommand {
         run: RunId,
         partition: String,
     },
+    /// Stores the claim of a run that the same entry has moved, or for which it has requested nodes. It needs
+    /// [`PREPAID_CLAIMS`](crate::version::PREPAID_CLAIMS).
+    ClaimStart {
+        run: RunId,
+        /// The pool in which the run must wait.
+        pool: PoolId,
+        /// The place of each member, or none if the run waits for new nodes.
+        places: Vec<Place>,
+    },
 }
 
 /// The node and the GPUs for a member of a gang.

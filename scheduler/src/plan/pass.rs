@@ -1,12 +1,14 @@
 //! Input and result of a planning pass.
 
-use crate::command::{ClientCommand, PlanCommand};
+use crate::command::{ClientCommand, Place, PlanCommand};
 use crate::ids::{NodeId, PoolId, RunId};
 use crate::limits::Limits;
 use crate::state::State;
 use crate::state::quota::Now;
 use crate::time::{Millis, WallMicros};
+use crate::version;
 use std::collections::BTreeSet;
+use std::ops::Range;
 
 /// The input of a planning pass.
 pub struct PlanInput<'a> {
@@ -80,6 +82,8 @@ pub struct Plan {
     pub kept: Vec<ReservedNodes>,
     /// The runs whose quota is kept, and for which a later run was held back.
     pub(crate) promised: Vec<RunId>,
+    /// The positions of the commands that stop runs for others, or rent nodes to go with such stops, each with its pool.
+    pub(crate) stops: Vec<(PoolId, Range<usize>)>,
     /// The number of times that the pass examined a demand, or a branch of several. It is a measure of the pass's cost.
     pub steps: u64,
 }
@@ -103,11 +107,56 @@ impl Plan {
             PlanCommand::Start { slot, .. } => Some(slot.run),
             PlanCommand::StartGang { run, .. }
             | PlanCommand::Move { run, .. }
+            | PlanCommand::ClaimStart { run, .. }
             | PlanCommand::SwitchPartition { run, .. } => Some(*run),
             PlanCommand::Rearrange(decision) => decision.by,
             _ => None,
         });
         runs.collect()
+    }
+
+    /// Lists the run and the places of each start, in order.
+    pub(super) fn list_starts(&self) -> impl Iterator<Item = (RunId, Vec<Place>)> {
+        self.commands.iter().filter_map(|command| match command {
+            PlanCommand::Start { slot, node, devices } => {
+                Some((slot.run, vec![Place { node: *node, devices: *devices }]))
+            }
+            PlanCommand::StartGang { run, places } => Some((*run, places.clone())),
+            _ => None,
+        })
+    }
+
+    /// Stores a claim on `places` of `pool` for a run that has moved there, or on new nodes if there are no places.
+    pub(super) fn claim_start(&mut self, state: &State, run: RunId, pool: PoolId, places: Vec<Place>) {
+        if state.version() >= version::PREPAID_CLAIMS {
+            self.commands.push(PlanCommand::ClaimStart { run, pool, places });
+        }
+    }
+
+    /// Records that the commands from position `first` on belong to a decision to stop runs of `pool`.
+    pub(super) fn mark_stops(&mut self, pool: PoolId, first: usize) {
+        if first < self.commands.len() {
+            self.stops.push((pool, first..self.commands.len()));
+        }
+    }
+
+    pub(super) fn is_stop(&self, command: usize) -> bool {
+        self.stops.iter().any(|(_, commands)| commands.contains(&command))
+    }
+
+    /// Leaves all decisions to stop runs for others to the next pass.
+    pub(super) fn withdraw_stops(&mut self) {
+        while let Some((pool, commands)) = self.stops.pop() {
+            self.commands.drain(commands);
+            self.unfinished.insert(pool);
+        }
+    }
+
+    pub(super) fn request_nodes(&mut self, pool: PoolId, count: u64) {
+        self.commands.push(match count {
+            1 => PlanCommand::RequestNode { pool },
+            _ => PlanCommand::RequestNodes { pool, count: count as u32 },
+        });
     }
 
     pub(super) fn look_again_at(&mut self, moment: Millis) {

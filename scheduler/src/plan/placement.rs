@@ -10,7 +10,6 @@ mod node_map;
 pub(super) mod node_timeline;
 pub(super) mod other_users;
 pub(super) mod place;
-pub(super) mod probe;
 pub(super) mod reservation;
 pub(super) mod running_limit;
 mod scarcity;

@@ -3,5 +3,7 @@
 pub(super) mod node_count;
 pub(super) mod node_request;
 pub(super) mod pool_growth;
+pub(super) mod rental_trials;
 pub(super) mod scale;
 pub(super) mod serverless_pools;
+mod wanted_nodes;

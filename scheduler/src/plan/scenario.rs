@@ -8,7 +8,7 @@ use super::placement::constraints::PoolConstraints;
 use super::placement::node_timeline::{AFTER_KNOWN_ENDS, Hold, NodeAmount, Window};
 use super::placement::other_users::Assumptions;
 use super::placement::timeline::{
-    PoolInPass, PoolTimeline, Reservation, ReservationKind, is_endless, predict_end,
+    PoolInPass, PoolTimeline, Reservation, ReservationKind, is_ending, is_endless, predict_end,
 };
 use crate::command::Place;
 use crate::ids::{Fence, NodeId, RunId};
@@ -22,7 +22,7 @@ use std::collections::{BTreeMap, BTreeSet};
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum EndedAttempts {
     None,
-    /// The attempts that are already stopping. There is at least one, and the last should end at `last_end`.
+    /// The attempts that are [ending](is_ending). There is at least one, and the last should end at `last_end`.
     Stopping {
         last_end: Millis,
     },
@@ -96,7 +96,7 @@ impl<'a> PoolScenario<'a> {
         let input = self.view.input;
 
         let mut last_end = None;
-        for (_, attempt) in input.state.attempts().filter(|(_, attempt)| attempt.stopping.is_some()) {
+        for (_, attempt) in input.state.attempts().filter(|(_, attempt)| is_ending(attempt, input.now)) {
             input.state.refund_attempt(&mut self.quota, attempt, input.moment());
             self.freed_nodes.insert(attempt.node);
             last_end = last_end.max(Some(predict_end(attempt.until, input.now)));
@@ -124,7 +124,7 @@ impl<'a> PoolScenario<'a> {
 
     /// Removes all limits of quota.
     #[must_use]
-    pub(super) fn ignore_quota(self) -> PoolScenario<'a> {
+    pub(crate) fn ignore_quota(self) -> PoolScenario<'a> {
         PoolScenario { quota: RunQuotas::default(), ..self }
     }
 
@@ -183,7 +183,7 @@ impl<'a> PoolScenario<'a> {
         match self.ended {
             EndedAttempts::All => true,
             EndedAttempts::Finite => !is_endless(self.view.input.state, attempt),
-            EndedAttempts::Stopping { .. } if attempt.stopping.is_some() => true,
+            EndedAttempts::Stopping { .. } if is_ending(attempt, self.view.input.now) => true,
             EndedAttempts::Stopping { .. } | EndedAttempts::None => self.stopped.contains(&fence),
         }
     }

@@ -17,18 +17,15 @@ pub(crate) mod stalls;
 pub(super) mod victims;
 pub(super) mod yielding;
 
-use super::moves::fallback::list_charges;
-use super::moves::partitions::is_visiting;
 use super::pass::Plan;
 use super::placement::eligibility::Eligibility;
 use super::placement::timeline::PoolInPass;
 use super::placement::unplaced::Unplaced;
-use super::scaling::pool_growth::{Growth, is_served_by_new_nodes};
+use super::scaling::pool_growth::is_served_by_new_nodes;
 use super::scenario::PoolScenario;
 use crate::command::{Place, PlanCommand, Rearrangement};
 use crate::ids::RunId;
 use crate::policy::Preemption;
-use crate::state::pools::Pool;
 use crate::state::run_quota::RunQuotas;
 use challenge::{ChallengeResult, ChallengeScope};
 use challengers::{ChallengerRound, MAX_RECALLS, StopSupply, list_rounds};
@@ -47,29 +44,16 @@ pub(super) struct StopStage<'a> {
     pub(super) open: u64,
     /// Whether this pass has started a run in the pool, which causes another pass.
     pub(super) has_started: bool,
-    /// The ledger of run quotas after the starts and moves of this pass.
+    /// The ledger of run quotas after the starts and claims of this pass.
     pub(super) quota: &'a RunQuotas,
-    /// The runs that have just moved to a pool, and that will need their quota there.
-    pub(super) arrivals: &'a [RunId],
 }
 
 /// What the stage leaves to the later stages of the pass.
 #[derive(Default)]
 pub(super) struct StopEffects {
-    claims: Vec<(RunId, Vec<Place>)>,
+    pub(super) claims: Vec<(RunId, Vec<Place>)>,
     /// The number of new nodes that a gang needs in addition to its victims' places. They are requested first.
-    missing_nodes: u64,
-}
-
-impl StopEffects {
-    /// Keeps the claimed nodes and quota for the rest of the pass, and asks for the missing nodes.
-    pub(super) fn pass_on(self, pool: &Pool, unplaced: &mut Unplaced<'_>, growth: &mut Growth<'_>) {
-        unplaced.elastic_nodes += self.missing_nodes;
-        for (run, places) in &self.claims {
-            unplaced.kept.extend(places.iter().map(|place| place.node));
-            growth.charge_claim(*run, pool, places);
-        }
-    }
+    pub(super) missing_nodes: u64,
 }
 
 /// What the challengers so far leave to the later ones.
@@ -121,12 +105,8 @@ impl StopStage<'_> {
 
     /// Returns the pool as it will be once the decisions so far have taken effect.
     fn to_scenario(&self) -> PoolScenario<'_> {
-        let input = self.view.input;
         let mut scenario = self.unplaced.to_scenario(self.view);
         scenario.quota.clone_from(self.quota);
-        for (subject, holding) in list_charges(input, self.arrivals, self.view.id) {
-            scenario.quota.charge(&subject, &[holding], input.moment());
-        }
         scenario.finish_stops()
     }
 
@@ -176,7 +156,6 @@ impl StopStage<'_> {
             let is_open = |id| {
                 !progress.served.contains(&id)
                     && (scope == ChallengeScope::OwnBookings || state.claim(id).is_none())
-                    && !is_visiting(state, id)
             };
 
             for group in supply.list_challengers(&progress.base, queue, round, &is_open, plan) {

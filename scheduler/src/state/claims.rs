@@ -1,11 +1,14 @@
-//! Claims: the right of a waiting run to the resources that a preemption frees for it.
+//! Claims: the starts that the scheduler has promised, by stopping other runs, moving a run, or renting nodes for it.
 //!
 //! All other reservations are recomputed in each pass. A claim is stored, because the state would otherwise not show for
-//! which run attempts were stopped, and a new leader would give their resources to the first run that fits.
+//! which run a decision was made, and a new leader would give its resources to the first run that fits.
+//!
+//! A claim is paid once. It holds its quota and its slots of the workspace from the moment it is made, like a running
+//! attempt, and its start needs neither again.
 
-use super::State;
 use super::runs::Run;
-use crate::command::Place;
+use super::{State, migration};
+use crate::command::{Place, count_by_node};
 use crate::ids::{NodeId, PoolId, RunId};
 use crate::message::StopCause;
 use crate::time::Millis;
@@ -18,7 +21,7 @@ pub struct PreemptionClaim {
     pub pool: PoolId,
     /// The time at which the claim was made. Of two claims of equal rank, the older one wins.
     pub since: Millis,
-    /// The claimed nodes, each with the number of members that it will host.
+    /// The claimed nodes, each with the number of members that it will host. It is empty if the run waits for new nodes.
     pub nodes: Vec<(NodeId, u32)>,
     /// The node and the GPUs of each member. It is empty if the claim was made before machine version 6.
     #[serde(default)]
@@ -26,6 +29,31 @@ pub struct PreemptionClaim {
     /// Whether the command that made the claim also stopped the run, in order to move or resize it.
     #[serde(default)]
     pub is_restart: bool,
+    /// Whether the provider has refused a node of the pool for lack of stock or quota, while the run waited for new ones.
+    #[serde(default)]
+    pub is_refused: bool,
+}
+
+impl PreemptionClaim {
+    pub(super) fn new(pool: PoolId, since: Millis, places: Vec<Place>) -> PreemptionClaim {
+        let nodes = count_by_node(&places);
+        PreemptionClaim { pool, since, nodes, places, is_restart: false, is_refused: false }
+    }
+
+    /// Returns whether the claim has no places yet, because its nodes are still being created.
+    pub fn awaits_nodes(&self) -> bool {
+        self.nodes.is_empty()
+    }
+
+    /// Returns the number of members of `run` that the claim has paid for.
+    pub fn count_members(&self, run: &Run) -> u32 {
+        if self.awaits_nodes() { run.members() } else { self.nodes.iter().map(|(_, members)| members).sum() }
+    }
+
+    /// Returns whether a start on `node` redeems the claim.
+    pub(super) fn covers(&self, node: NodeId) -> bool {
+        self.awaits_nodes() || self.nodes.iter().any(|(claimed, _)| *claimed == node)
+    }
 }
 
 impl State {
@@ -38,7 +66,36 @@ impl State {
             || run.elements.placed().any(|(_, fence)| is_moving(fence))
     }
 
-    /// Returns the claim of `run`, if it has one. A run for which other runs were stopped has a claim until it starts.
+    /// Returns the claim of the run `id` together with that run, if the run still waits for it.
+    pub(crate) fn find_live_claim(&self, id: RunId) -> Option<(&PreemptionClaim, &Run)> {
+        let claim = self.claim(id)?;
+        let run = self.run(id).filter(|run| run.pool == claim.pool && self.may_claim(run))?;
+        Some((claim, run))
+    }
+
+    /// Returns whether the claim of the run `id` has paid for a start in `places`.
+    pub(crate) fn is_prepaid(&self, id: RunId, places: &[Place]) -> bool {
+        self.has_reached(migration::PREPAID_CLAIMS)
+            && self.find_live_claim(id).is_some_and(|(claim, run)| {
+                places.len() as u32 <= claim.count_members(run)
+                    && places.iter().all(|place| claim.covers(place.node))
+            })
+    }
+
+    /// Returns how many slots of its workspace the claim of the run `id` holds. A run that restarts has some of them in its
+    /// stopping attempts.
+    pub(crate) fn count_claimed_slots(&self, id: RunId) -> u32 {
+        let Some((claim, run)) = self.find_live_claim(id) else { return 0 };
+        let members = claim.count_members(run);
+        if !claim.is_restart {
+            return members;
+        }
+
+        let attempts = run.elements.placed().filter_map(|(_, fence)| self.attempt(fence));
+        members.saturating_sub(attempts.filter(|attempt| attempt.stopping.is_some()).count() as u32)
+    }
+
+    /// Returns the claim of `run`, if it has one.
     pub fn claim(&self, run: RunId) -> Option<&PreemptionClaim> {
         self.claims.get(&run)
     }

@@ -43,7 +43,9 @@ impl Deadline {
     pub fn ahead_in(&self, done: Millis, passed: Millis) -> Option<Millis> {
         let left = self.work.0.saturating_sub(done.0);
         let spare = self.span.0.checked_sub(self.work.0).filter(|spare| *spare > 0)?;
-        if self.is_last(done, passed) {
+
+        // A run that pauses must have time to get a VM before it is behind again.
+        if self.is_last(done, passed.after(self.change)) {
             return None;
         }
         let due = (u128::from(passed.0) + 2 * u128::from(self.change.0)) * u128::from(self.work.0);
@@ -72,6 +74,27 @@ mod tests {
         // Too little time is left before the deadline to pause the run again.
         assert_eq!(deadline.behind_after(hours(9.9)), hours(19.4));
         assert_eq!(deadline.ahead_in(hours(0.0), hours(9.6)), None);
+    }
+
+    #[test]
+    fn a_run_that_is_ahead_is_not_behind_for_one_change_of_vms() {
+        let mut count = 0;
+        for (work, span, change) in [(60, 180, 2), (60, 180, 20), (60, 70, 1), (100, 400, 60)] {
+            let [work, span, change] = [work, span, change].map(Millis::seconds);
+            let deadline = Deadline { work, span, change };
+            for passed in (0..span.0).step_by(1000).map(Millis) {
+                for done in (0..work.0).step_by(1000).map(Millis) {
+                    if deadline.ahead_in(done, passed) == Some(Millis(0)) {
+                        assert!(
+                            !deadline.is_behind(done, passed.after(change)),
+                            "{deadline:?} {done} {passed}"
+                        );
+                        count += 1;
+                    }
+                }
+            }
+        }
+        assert!(count > 1000, "only {count} runs are ahead");
     }
 
     #[test]

@@ -6,7 +6,7 @@
 
 use super::State;
 use super::runs::{Attempt, Run};
-use crate::ids::{Fence, RunId};
+use crate::ids::Fence;
 use crate::job::Elasticity;
 use crate::limits::agreed;
 use crate::mutants::{self, Mutant};
@@ -110,17 +110,5 @@ impl State {
     pub fn is_resizing(&self, run: &Run) -> bool {
         let mut causes = run.elements.placed().filter_map(|(_, fence)| self.attempt(fence)?.stopping);
         run.elastic().is_some() && !run.cancel_requested && causes.any(|cause| cause.is_resize())
-    }
-
-    /// Returns whether a gang is stopping, for whatever reason, and will then be queued again.
-    pub(crate) fn is_restarting(&self, run: &Run) -> bool {
-        let mut members = run.elements.placed().filter_map(|(_, fence)| self.attempt(fence));
-        !run.cancel_requested && members.any(|attempt| attempt.stopping.is_some())
-    }
-
-    /// Returns how many members of its minimum a run has given up for a resize that is under way. Their quota stays reserved.
-    pub(crate) fn count_paused_members(&self, id: RunId) -> u32 {
-        let run = self.run(id).filter(|run| self.is_resizing(run));
-        run.map_or(0, |run| run.submitted_count().saturating_sub(run.elements.counts().placed))
     }
 }

@@ -233,9 +233,9 @@ impl Run {
     }
 
     /// Backs off after a gang failed to get all its nodes. Nodes that are released together count as one failure.
-    pub fn delay_gang(&mut self, now: Millis) {
+    pub fn delay_gang(&mut self, now: Millis, max: Millis) {
         if let Some(extras) = self.terms.as_mut().filter(|extras| extras.gang_at <= now) {
-            let pause = agreed::gang_pause(extras.incomplete);
+            let pause = agreed::gang_pause(extras.incomplete, max);
             extras.gang_at = if mutants::is(Mutant::AskAgainAtOnce) { now } else { now.after(pause) };
             extras.incomplete += 1;
         }

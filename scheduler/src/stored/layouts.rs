@@ -70,6 +70,7 @@ layout!(Booking always { workspace, name, pool, holder, resources, windows, defi
 layout!(PreemptionClaim always { pool, since, nodes } then {
     places if !places.is_empty(),
     is_restart if *is_restart,
+    is_refused if *is_refused,
 });
 
 layout!(PastAttempts always { failed_on, works_elsewhere, own_failures, counts } then {

@@ -5,6 +5,7 @@ use tidegate_scheduler::Limits;
 use tidegate_scheduler::command::{ClientCommand, PoolSettings, RunLimits, Scheduling, Submit};
 use tidegate_scheduler::event::What;
 use tidegate_scheduler::forecast::{self, Blocker, Fork, IndexedFork};
+use tidegate_scheduler::ids::NodeId;
 use tidegate_scheduler::job::RunSetting;
 use tidegate_scheduler::message::End;
 use tidegate_scheduler::plan::MoveObstacle;
@@ -425,4 +426,35 @@ fn a_run_that_names_a_gpu_model_moves_only_to_vms_that_have_it() {
         Blocker::CannotMove { pools: vec!["t4".into(), "a100".into()], obstacle: MoveObstacle::Labels };
     assert!(explain(&cluster, "unknown").contains(&reason));
     cluster.check();
+}
+
+/// The claim of the move has paid for the slot, so neither a later run nor a lower limit takes it while the VM boots.
+#[test]
+fn a_run_that_has_moved_keeps_its_slot_while_its_node_boots() {
+    let limit_to = |max| ClientCommand::SetWorkspace {
+        workspace: "default".into(),
+        limits: RunLimits::default().with_max_running(Some(max)),
+    };
+    let on = |pool: &str, name| Submit { pool: Some(pool.into()), ..run(name, 1, Need::WholeNode) };
+    let mut cluster = with_fallback(1, pool("second", 4, 0, 1));
+    cluster.apply_pool(pool("third", 4, 1, 1));
+    cluster.execute(limit_to(2)).expect("the limit is accepted");
+    cluster.submit(on("first", "long"));
+
+    cluster.automatic = false;
+    for command in
+        [on("first", "moved"), on("third", "later")].map(|job| ClientCommand::Submit(Box::new(job)))
+    {
+        cluster.send(command);
+        cluster.sync_all();
+    }
+    assert_eq!((pool_of(&cluster, "moved"), cluster.running().len()), ("second", 1));
+
+    cluster.send(limit_to(1));
+    cluster.sync_all();
+    cluster.automatic = true;
+    cluster.boot(NodeId(3));
+    cluster.run_effects();
+    let started = Vec::from_iter(cluster.executions.iter().map(|assignment| assignment.run.as_str()));
+    assert_eq!(started, ["long", "moved"]);
 }

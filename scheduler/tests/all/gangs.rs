@@ -100,18 +100,20 @@ fn a_gang_requests_no_nodes_if_it_cannot_get_all() {
     cluster.check();
 }
 
-/// The provider has only two of three nodes. They are released after the idle time, and an event records their cost.
+/// The provider has only two of three nodes. They are released at the refusal, and an event records their cost.
 #[test]
-fn nodes_of_an_incomplete_gang_are_released_after_the_idle_time() {
+fn nodes_of_an_incomplete_gang_are_released_at_once() {
     let mut cluster = ManualCluster::new();
     let mut settings = pool("main", 4, 0, 3);
     settings.size.hourly_price_micros = 3_600_000;
-    cluster.apply_pool(settings.clone());
+    cluster.apply_pool(settings);
     cluster.automatic = false;
     cluster.send(ClientCommand::Submit(Box::new(gang("train", 3, Need::WholeNode))));
     cluster.sync_all();
     cluster.boot(NodeId(1));
     cluster.boot(NodeId(2));
+    cluster.sync_all();
+    cluster.advance(Millis::seconds(5));
     let mut held = Vec::new();
     let mut refused = 2;
     while held.len() < 2 {
@@ -136,9 +138,8 @@ fn nodes_of_an_incomplete_gang_are_released_after_the_idle_time() {
             _ => None,
         }));
     }
-    let idle = settings.idle_time_before_scale_down;
     for (node, idle_ms, cost_micros) in held {
-        assert!(node <= NodeId(2) && idle_ms >= idle.0 && idle_ms < 2 * idle.0, "{node}: {idle_ms} ms");
+        assert!(node <= NodeId(2) && (5000..6000).contains(&idle_ms), "{node}: {idle_ms} ms");
         assert_eq!(cost_micros, idle_ms, "the price is one thousandth per second");
     }
     cluster.check();

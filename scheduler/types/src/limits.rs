@@ -118,18 +118,18 @@ pub mod agreed {
     }
 
     /// Returns the back-off after a gang failed to get all its nodes, given the number of consecutive failures before
-    /// it, `times`.
-    pub fn gang_pause(times: u32) -> Millis {
+    /// it, `times`, and its maximum.
+    pub fn gang_pause(times: u32, max: Millis) -> Millis {
         match times {
             // Retry quickly after the first failure, because other nodes may soon be free or close enough together.
             0 => BOOT_RETRY,
-            more => Millis((GANG_RETRY.0 << (more - 1).min(16)).min(GANG_RETRY_MAX.0)),
+            more => Millis((GANG_RETRY.0 << (more - 1).min(16)).min(max.0)),
         }
     }
     /// The back-off after a gang's second failure to get all its nodes. It doubles with each further failure.
     pub const GANG_RETRY: Millis = Millis::seconds(60);
-    /// The maximum back-off after a gang has failed to get all its nodes.
-    pub const GANG_RETRY_MAX: Millis = Millis::seconds(960);
+    /// The maximum back-off after a gang has failed to get all its nodes. Each try is paid for.
+    pub const GANG_RETRY_MAX: Millis = Millis::seconds(3840);
 
     /// The maximum number of stored replies to requests with an idempotency key. Beyond it the oldest expire early.
     pub const KEYS: usize = 1_000_000;

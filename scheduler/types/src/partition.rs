@@ -67,8 +67,8 @@ pub struct PartitionChoice {
     pub own_machines: BTreeSet<String>,
     /// The run's settings in each partition that admits it, if there are several.
     pub alternatives: Vec<PartitionTerms>,
-    /// The time before which the run does not change its partition again.
-    pub stays_until: Millis,
+    /// Nothing reads this field. It has its position in stored data.
+    stays_until: Millis,
 }
 
 impl PartitionChoice {

@@ -33,6 +33,10 @@ pub const ISOLATION: u32 = 8;
 #[doc(hidden)]
 pub const PROVISIONAL_STEPS: u32 = 8;
 
+/// The machine version from which a claim is paid when it is made, and moves and rentals store one.
+#[doc(hidden)]
+pub const PREPAID_CLAIMS: u32 = 8;
+
 /// The error returned when the cluster's machine version requires a later release than this build.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error, Serialize, Deserialize)]
 #[error(

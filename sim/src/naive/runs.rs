@@ -140,3 +140,8 @@ fn find_handicap(run: &Run) -> Option<i128> {
     };
     Some(96 * 60 * MINUTE * time / (time + 20 * MINUTE))
 }
+
+/// Returns whether the run `id` has a claim that has paid for its quota and its slots, so that its start needs neither.
+pub(crate) fn has_paid_claim(state: &State, id: RunId) -> bool {
+    state.version() >= tidegate_scheduler::version::PREPAID_CLAIMS && state.claim(id).is_some()
+}

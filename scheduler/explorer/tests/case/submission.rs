@@ -49,7 +49,15 @@ impl ExploredCase {
         };
         let min_size = words.take_number("nodes").unwrap_or(1).max(1);
         let max_size = words.take_number("max-nodes").unwrap_or(1).max(min_size);
-        let gpus = words.take_number("gpus").unwrap_or(1).max(1);
+        let mut gpus = words.take_number("gpus").unwrap_or(1).max(1);
+
+        // The specification knows one size of a member, so a whole node must be the same everywhere.
+        let node_size = cluster.nodes.first()?.gpus.count();
+        let is_whole =
+            words.take_flag("whole") && cluster.nodes.iter().all(|node| node.gpus.count() == node_size);
+        if is_whole {
+            gpus = node_size;
+        }
         let job = TinyJob {
             name,
             home: words
@@ -90,6 +98,7 @@ impl ExploredCase {
                 amounts: [words.take_number("cpus"), words.take_number("memory")],
                 parent: words.take_number("parent"),
             },
+            is_whole,
             is_slow: words.take_flag("slow"),
             is_fragile: words.take_flag("fragile"),
         })
@@ -113,7 +122,7 @@ impl ExploredCase {
         let mut earlier: Vec<CaseSubmission> = Vec::new();
         for event in &mut self.events {
             let CaseAction::Submit(submission) = &mut event.action else { continue };
-            if !has_bookings {
+            if !has_bookings && !submission.is_whole {
                 submission.apply_amounts(!has_lending_limit);
             }
             submission.adopt_parent(&earlier);

@@ -73,6 +73,7 @@ impl CaseDriver<'_> {
             };
             let reports = fences.iter().filter_map(report).collect();
             self.report_times.retain(|fence, _| !fences.contains(fence));
+            self.excuse_rentals();
             self.apply(reports);
             self.plan_until_quiet();
         }

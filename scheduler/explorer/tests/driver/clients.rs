@@ -13,7 +13,7 @@ use tidegate_scheduler::allowance::{Allowance, Budget, Period};
 use tidegate_scheduler::booking::{
     BookedResources, Booking, BookingCommand, BookingHolder, BookingWindow, PersonalBookingLimits,
 };
-use tidegate_scheduler::command::{ClientCommand, RunSelector, Submit};
+use tidegate_scheduler::command::{ClientCommand, RunLimits, RunSelector, Submit};
 use tidegate_scheduler::ids::{ContentId, DEFAULT_WORKSPACE};
 use tidegate_scheduler::job::Elasticity;
 use tidegate_scheduler::machine::GPU_LABEL;
@@ -28,6 +28,7 @@ impl<'a> CaseDriver<'a> {
         if !matches!(action, CaseAction::Submit(_) | CaseAction::Save { .. }) {
             self.cluster.release_promises();
         }
+        self.excuse_rentals();
         match *action {
             CaseAction::Submit(ref submission) => self.submit(submission),
             CaseAction::Save { run } => self.save(run),
@@ -65,6 +66,14 @@ impl<'a> CaseDriver<'a> {
                 self.send_limit(QuotaUnit::Gpus, QuotaHolder::EachUser, gpus);
                 self.send_limit(QuotaUnit::RunningRuns, QuotaHolder::EachUser, runs);
             }
+            CaseAction::MaxRunning(max) => {
+                self.cluster.max_running = Some(max);
+                self.cluster.quota_changed = self.cluster.now;
+                let limits = RunLimits::default().with_max_running(Some(max));
+                let command = ClientCommand::SetWorkspace { workspace: DEFAULT_WORKSPACE.to_owned(), limits };
+                self.request(command).expect("the limit is accepted");
+            }
+            CaseAction::StockOut { stock, length } => self.limit_stock(stock, length),
             CaseAction::Book { holder, target, after, length } => self.book(holder, target, after, length),
             CaseAction::DrainGpu { node, .. }
             | CaseAction::FailGpu { node, .. }
@@ -114,7 +123,6 @@ impl<'a> CaseDriver<'a> {
             pool: job.home,
             partition: None,
             first_partition: None,
-            switched: 0,
             pending,
             queued,
             waits_since: queued,
@@ -122,6 +130,7 @@ impl<'a> CaseDriver<'a> {
             is_retried: false,
             served: 0,
             promise: None,
+            claim: None,
             reserved_since: None,
             reserved_start: None,
         });
@@ -136,7 +145,8 @@ impl<'a> CaseDriver<'a> {
         let tiny = &submission.job;
         let [vcpu, memory_gib] = tiny.amounts;
         let gpu_milli = tiny.gpus_per_member * tiny.gpu_milli;
-        let need = Need::Part(Resources { vcpu, memory_mib: 1024 * u64::from(memory_gib), gpu_milli });
+        let part = Resources { vcpu, memory_mib: 1024 * u64::from(memory_gib), gpu_milli };
+        let need = if submission.is_whole { Need::WholeNode } else { Need::Part(part) };
         let mut submit = Submit::new(tiny.name, need, ContentId([0; 32]));
         submit.pool = Some(name_pool(tiny.home));
         submit.count = tiny.min_size * tiny.elements;
@@ -199,6 +209,7 @@ impl<'a> CaseDriver<'a> {
     }
 
     pub(super) fn send_allowance(&mut self, key: RunQuotaKey, allowance: Allowance) {
+        self.cluster.quota_changed = self.cluster.now;
         let mut change = RunQuotaChange::new(key, Some(allowance));
         if matches!(change.key.scope.unit, QuotaUnit::GpusOfModel(_)) {
             change.vm_sizes.push(VM_SIZE.to_owned());
@@ -225,7 +236,7 @@ impl<'a> CaseDriver<'a> {
             BookedTarget::Node(node) => {
                 (tiny.pool, tiny.gpus) = (self.cluster.nodes[node].pool, self.cluster.nodes[node].gpus);
                 if self.cluster.pools[tiny.pool].is_rented {
-                    BookedResources::Nodes(self.node_ids[node].into_iter().collect())
+                    BookedResources::Nodes(self.find_ready_node(node).into_iter().collect())
                 } else {
                     BookedResources::Machines([name_machine(node)].into())
                 }
@@ -286,9 +297,9 @@ impl<'a> CaseDriver<'a> {
         }
     }
 
-    /// Performs a drain, a failure or an eviction. It has no effect on a VM that is not rented at the moment.
+    /// Performs a drain, a failure or an eviction. It has no effect on a VM that is not ready at the moment.
     fn take_out_of_service(&mut self, node: usize, action: &CaseAction) {
-        let Some(id) = self.node_ids[node] else { return };
+        let Some(id) = self.find_ready_node(node) else { return };
         let (before, mut gpus) =
             (self.cluster.leaving, self.cluster.nodes[node].gpus | GpuSet::host_of(node));
         let reason = String::new();

@@ -5,7 +5,7 @@
 
 use super::CaseDriver;
 use crate::case::PARTITION_NAMES;
-use crate::spec::cluster::{NoticeKind, RunningUnit, TinyCluster, UnitNotice};
+use crate::spec::cluster::{NoticeKind, PaidClaim, RunningUnit, TinyCluster, UnitNotice};
 use crate::spec::finding::{BreachKind, PropertyBreach};
 use crate::spec::gpu_set::GpuSet;
 use crate::spec::starts::check_starts;
@@ -78,6 +78,7 @@ impl CaseDriver<'_> {
         let before = self.cluster.clone();
         self.cluster.units = self.list_units(&before, changes);
         self.observe_runs(&before);
+        self.observe_rentals();
         self.trace_decisions(&before);
         self.schedule_reports();
         if self.inert_rule.is_none() {
@@ -193,6 +194,9 @@ impl CaseDriver<'_> {
             if (pending, pool) != (run.pending, run.pool) {
                 (run.pending, run.pool, run.waits_since) = (pending, pool, now.max(run.queued));
             }
+            let claim = self.runs[index].0.and_then(|id| self.state.claim(id));
+            run.claim = claim
+                .map(|claim| PaidClaim { since: claim.since.0 / 1000, size: claim.count_members(stored) });
             // A gang that has not got all its VMs pauses before it asks again, and the cluster is not at rest until then.
             self.cooldown_ends = self.cooldown_ends.max(stored.gang_at().0.div_ceil(1000));
             // The runs have no retries, so the first one that they use fails them.

@@ -1,4 +1,4 @@
-//! Creates a case's pools and machines, and plays the provider of its VMs, which boot and vanish at once.
+//! Creates a case's pools and machines, and reports the nodes that have booted.
 
 use super::CaseDriver;
 use crate::case::{CaseSupply, PARTITION_NAMES, TEAM_NAMES};
@@ -14,10 +14,10 @@ use tidegate_scheduler::machine::{Admits, JoinToken, JoiningMachine, Labels};
 use tidegate_scheduler::policy::{Backfill, PoolOptions, Preemption};
 use tidegate_scheduler::resources::{Resources, Tier, VmSize};
 use tidegate_scheduler::run_quota::TeamChange;
-use tidegate_scheduler::state::apply::Changes;
 use tidegate_scheduler::time::{Millis, WallMicros};
 
 pub(super) const VM_SIZE: &str = "gpus";
+pub(super) const SHARED_FAMILY: &str = "shared";
 const FOREIGN_TEAM: &str = "foreign";
 
 pub(super) fn name_pool(pool: usize) -> String {
@@ -69,6 +69,7 @@ impl CaseDriver<'_> {
         if self.cluster.pools.iter().any(|pool| pool.access == PoolAccess::Foreign) {
             self.declare_teams();
         }
+        self.set_family_quota();
         if self.case.supplies.contains(&CaseSupply::FixedVms) {
             self.plan_until_quiet();
         }
@@ -96,7 +97,8 @@ impl CaseDriver<'_> {
         let (rules, supply) = (&self.cluster.pools[pool], self.case.supplies[pool]);
         let nodes: Vec<_> = self.cluster.nodes.iter().filter(|node| node.pool == pool).collect();
         let capacity = size_for(if supply == CaseSupply::Machines { 0 } else { nodes[0].gpus.count() });
-        let size = VmSize { name: VM_SIZE.into(), family: name_pool(pool), capacity, hourly_price_micros: 0 };
+        let family = if rules.shares_family { SHARED_FAMILY.to_owned() } else { name_pool(pool) };
+        let size = VmSize { name: VM_SIZE.into(), family, capacity, hourly_price_micros: 0 };
         let mut settings = PoolSettings::new(name_pool(pool), size, nodes.len() as u32);
         if supply == CaseSupply::FixedVms {
             settings.min_instances = settings.max_instances;
@@ -149,7 +151,7 @@ impl CaseDriver<'_> {
         }
     }
 
-    fn boot(&mut self, node: usize, id: NodeId) {
+    pub(super) fn boot(&mut self, node: usize, id: NodeId) {
         self.node_ids[node] = Some(id);
         let ready = Observation::NodeReady { node: id, incarnation: 1 };
         let mut reports = vec![Command::Observed(ready), self.build_gpu_report(node, id)];
@@ -178,27 +180,5 @@ impl CaseDriver<'_> {
         };
         let records = (0..self.cluster.nodes[node].gpus.count()).map(build_record).collect();
         Command::Observed(Observation::GpusReported { node: id, records })
-    }
-
-    pub(super) fn provide_nodes(&mut self, changes: &Changes) {
-        for id in &changes.release {
-            // A new VM inherits nothing from the one that it replaces.
-            let node = self.find_node(*id);
-            let gpus = GpuSet::all_of(node);
-            self.node_ids[node] = None;
-            for set in [&mut self.unhealthy, &mut self.cluster.out_of_service, &mut self.cluster.leaving] {
-                *set = *set - gpus;
-            }
-            self.cluster.bookings.iter_mut().for_each(|booking| booking.gpus = booking.gpus - gpus);
-            self.apply(vec![Command::Observed(Observation::NodeGone { node: *id })]);
-        }
-        for id in &changes.provision {
-            let pool = self.state.node(*id).map(|node| node.pool);
-            let is_vacant = |node: &usize| {
-                self.node_ids[*node].is_none() && Some(self.pool_ids[self.cluster.nodes[*node].pool]) == pool
-            };
-            let node = (0..self.node_ids.len()).find(is_vacant).expect("a pool stays within `max_instances`");
-            self.boot(node, *id);
-        }
     }
 }

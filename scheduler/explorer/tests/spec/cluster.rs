@@ -19,6 +19,9 @@ pub(crate) struct TinyCluster {
     pub(crate) v100s: GpuSet,
     /// The GPUs that are unhealthy or drained, or whose node is drained.
     pub(crate) out_of_service: GpuSet,
+    /// The GPUs and hosts of the VMs that the scheduler need not count on: they are booting or being deleted, or the provider's
+    /// stock or the quota of their family may not allow them.
+    pub(crate) unready: GpuSet,
     /// The GPUs of nodes that are evicted, or past the deadline of a drain.
     pub(crate) leaving: GpuSet,
     /// The GPUs and hosts of the nodes that cannot confine runs, and so take one user at a time.
@@ -27,6 +30,10 @@ pub(crate) struct TinyCluster {
     pub(crate) for_owners: GpuSet,
     pub(crate) teams: [TeamQuota; TEAMS],
     pub(crate) user_quota: UserQuota,
+    /// The workspace's limit on running members.
+    pub(crate) max_running: Option<u32>,
+    /// The last time at which a client has changed a quota or that limit.
+    pub(crate) quota_changed: Seconds,
     pub(crate) bookings: Vec<TinyBooking>,
     /// The runs, in order of submission.
     pub(crate) runs: Vec<TinyRun>,
@@ -40,6 +47,10 @@ pub(crate) struct TinyCluster {
 pub(crate) struct TinyPool {
     /// Whether the nodes are VMs. A VM that the pool could rent counts as an idle node.
     pub(crate) is_rented: bool,
+    /// The time in which a VM boots, and in which one is deleted.
+    pub(crate) boot_time: Seconds,
+    /// Whether the VMs are of the family whose quota the pools share.
+    pub(crate) shares_family: bool,
     pub(crate) order: TinyOrder,
     pub(crate) backfill: TinyBackfill,
     pub(crate) preempts_by_band: bool,
@@ -180,8 +191,6 @@ pub(crate) struct TinyRun {
     /// If the job names partitions, the one that the run is in, and the first that has admitted it.
     pub(crate) partition: Option<usize>,
     pub(crate) first_partition: Option<usize>,
-    /// The time at which the run has entered its present partition.
-    pub(crate) switched: Seconds,
     /// The number of units that are not on nodes and have not ended.
     pub(crate) pending: u32,
     /// The time of the submission, or the earliest start if that is later.
@@ -194,9 +203,17 @@ pub(crate) struct TinyRun {
     /// The time that the run has spent in interrupted attempts.
     pub(crate) served: Seconds,
     pub(crate) promise: Option<StartPromise>,
+    pub(crate) claim: Option<PaidClaim>,
     /// The time since which the run has had the first reservation of its pool, and the time at which that begins.
     pub(crate) reserved_since: Option<Seconds>,
     pub(crate) reserved_start: Option<Seconds>,
+}
+
+/// The quota and the slots that the scheduler has taken for a run before its start.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct PaidClaim {
+    pub(crate) since: Seconds,
+    pub(crate) size: u32,
 }
 
 /// A start that the scheduler owes a run because of an earlier decision.

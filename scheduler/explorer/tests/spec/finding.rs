@@ -1,4 +1,4 @@
-//! The ways in which a scheduler can break the twelve properties, and the facts that tell such failures apart.
+//! The ways in which a scheduler can break the thirteen properties, and the facts that tell such failures apart.
 
 use super::cluster::{NoticeKind, TinyBackfill, TinyCluster, TinyOrder};
 use super::{RuleReading, Seconds};
@@ -31,6 +31,20 @@ pub(crate) enum BreachKind {
     ForbiddenEntry,
     YieldWithoutRestart,
     IdleInVain,
+    IllegalRental,
+    WastedRental,
+    IdleRental,
+}
+
+/// How often a breach may occur.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum BreachGravity {
+    /// The breach must never occur.
+    Fault,
+    /// The search for victims is greedy, and has stopped more work than it had to.
+    NeedlessLoss,
+    /// Placement is greedy, and has delayed a run or chosen worse resources than it could.
+    GreedyMiss,
 }
 
 impl BreachKind {
@@ -67,6 +81,9 @@ impl BreachKind {
             }
             BreachKind::YieldWithoutRestart => (11, "yields although it cannot start again"),
             BreachKind::IdleInVain => (12, "waits beside idle resources, for a run whose start cannot come"),
+            BreachKind::IllegalRental => (1, "rents a VM beyond the quota of its family"),
+            BreachKind::WastedRental => (13, "rents a VM on which nothing starts"),
+            BreachKind::IdleRental => (13, "keeps a VM beyond its idle time, although no start is near"),
         }
     }
 }
@@ -78,13 +95,23 @@ pub(crate) struct PropertyBreach {
     pub(crate) time: Seconds,
     /// The name of the run concerned, if the breach concerns one.
     pub(crate) run: Option<char>,
-    /// Words that describe the circumstances. The list of known failures selects breaches by them.
+    /// Words that describe the circumstances.
     pub(crate) facts: BTreeSet<&'static str>,
 }
 
 impl PropertyBreach {
     pub(crate) fn new(kind: BreachKind, time: Seconds) -> PropertyBreach {
         PropertyBreach { kind, time, run: None, facts: BTreeSet::new() }
+    }
+
+    pub(crate) fn rate(&self) -> BreachGravity {
+        use BreachKind::{CouldStart, FirstRunDelayed, InertRuleMatters, ScarceModelTaken};
+        match self.kind {
+            CouldStart | FirstRunDelayed | ScarceModelTaken | InertRuleMatters => BreachGravity::GreedyMiss,
+            BreachKind::ForbiddenMove if self.facts.contains("could-stay") => BreachGravity::GreedyMiss,
+            BreachKind::NeedlessVictim | BreachKind::CostlierVictim => BreachGravity::NeedlessLoss,
+            _ => BreachGravity::Fault,
+        }
     }
 
     pub(crate) fn with(mut self, facts: impl IntoIterator<Item = &'static str>) -> PropertyBreach {
@@ -142,6 +169,8 @@ impl TinyCluster {
             .with_if(self.runs.iter().any(|run| run.job.is_service), "service")
             .with_if(self.runs.iter().any(|run| run.is_retried), "retry")
             .with_if(self.runs.iter().any(|run| run.partition.is_some()), "partitions")
+            .with_if(self.max_running.is_some(), "max-running")
+            .with_if(!self.unready.is_empty(), "unready")
             .with_if(job.needs_one_model, "one-model")
             .with_if(self.is_holder(run), "holder")
             .with_if(self.is_guaranteed(run, self.count_needed(run)), "owner")

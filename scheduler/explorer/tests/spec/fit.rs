@@ -3,7 +3,7 @@
 use super::amounts::WHOLE;
 use super::cluster::{RunningUnit, TEAMS, TinyBooking, TinyCluster, TinyJob};
 use super::gpu_set::GpuSet;
-use super::{DAY, RuleReading};
+use super::{DAY, RESERVATION_WAIT, RuleReading};
 
 impl TinyCluster {
     /// Lists every set of GPUs on which `size` members of `run` may start now.
@@ -40,6 +40,8 @@ impl TinyCluster {
             Some("capacity")
         } else if gpus.overlaps(self.out_of_service) {
             Some("health")
+        } else if reading == RuleReading::Must && gpus.overlaps(self.unready) {
+            Some("unready")
         } else if !self.suits(run, gpus) {
             Some("requirements")
         } else if self.meets_other_user(run, gpus) {
@@ -48,9 +50,25 @@ impl TinyCluster {
             Some("booking")
         } else if self.exceeds_quota(run, gpus, reading) {
             Some("quota")
+        } else if i64::from(gpus.count() / self.job(run).gpus_per_member)
+            > self.count_free_slots(run, reading)
+        {
+            Some("slots")
         } else {
             None
         }
+    }
+
+    /// Returns how many more members of `run` the workspace may run. Slots may be kept for a gang that has waited long.
+    pub(super) fn count_free_slots(&self, run: usize, reading: RuleReading) -> i64 {
+        let Some(max) = self.max_running else { return u32::MAX.into() };
+        let running = self.units.iter().map(|unit| unit.gpus().count() / self.job(unit.run).gpus_per_member);
+
+        let is_overdue =
+            |other: &usize| *other != run && self.runs[*other].queued + RESERVATION_WAIT <= self.now;
+        let sizes = self.list_waiting().filter(is_overdue).map(|other| self.job(other).min_size);
+        let kept = sizes.filter(|size| *size > 1 && reading == RuleReading::Must).max().unwrap_or(0);
+        i64::from(max) - i64::from(running.sum::<u32>() + kept)
     }
 
     /// Returns whether `gpus` reach a node that takes one user at a time, and has a unit of another user than that of `run`.

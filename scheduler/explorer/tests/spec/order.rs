@@ -97,7 +97,7 @@ impl TinyCluster {
         TinyCluster { units: Vec::new(), bookings: Vec::new(), ..self.clone() }
     }
 
-    fn without_quota(&self) -> TinyCluster {
+    pub(super) fn without_quota(&self) -> TinyCluster {
         TinyCluster { teams: Default::default(), user_quota: Default::default(), ..self.clone() }
     }
 
@@ -116,7 +116,7 @@ impl TinyCluster {
     ) -> StartEffect {
         let is_ahead = |rival: usize| {
             let is_waiting = self.list_waiting().any(|waiting| waiting == rival);
-            self.runs[rival].promise.is_some() || (is_waiting && goes_first(rival))
+            self.is_owed_start(rival) || (is_waiting && goes_first(rival))
         };
         let rivals = (0..self.runs.len())
             .filter(|rival| *rival != run && self.runs[*rival].pool == self.runs[run].pool);
@@ -125,6 +125,10 @@ impl TinyCluster {
         let is_anywhere = ahead.len() > 1 && self.pool_of(run).backfill == TinyBackfill::Conservative;
         let effects = ahead.iter().map(|rival| self.rate_effect_on(*rival, run, gpus, after, is_anywhere));
         effects.max().unwrap_or(StartEffect::Harmless)
+    }
+
+    fn is_owed_start(&self, run: usize) -> bool {
+        self.runs[run].promise.is_some() || self.runs[run].claim.is_some()
     }
 
     fn rate_effect_on(
@@ -142,7 +146,7 @@ impl TinyCluster {
             unbooked | self.booked_for(rival)
         };
         // The scheduler may keep any suitable GPUs for a run to which it owes a start.
-        if self.runs[rival].promise.is_some() && contested.overlaps(usable()) {
+        if self.is_owed_start(rival) && contested.overlaps(usable()) {
             return StartEffect::Delays;
         }
         let is_at_limit = self.is_at_limit(rival, RuleReading::May);

@@ -2,8 +2,7 @@
 
 use super::cluster::{PromiseReason, TinyCluster};
 use super::finding::{BreachKind, PropertyBreach};
-use super::order::StartEffect;
-use super::{RuleReading, SETTLING_TIME};
+use super::rest::StartChance;
 
 /// The first two partitions have the machines that a case gives them. The last has the whole pool, and is the default.
 pub(crate) const PARTITIONS: usize = 3;
@@ -16,47 +15,39 @@ impl TinyCluster {
         run.partition = Some(partition);
         run.first_partition.get_or_insert(partition);
         run.waits_since = run.waits_since.max(self.now);
-        run.switched = self.now;
     }
 
-    /// Returns whether `run` has left its first partition for free room, and has not taken that. It stops no run there.
-    pub(super) fn is_visiting(&self, run: usize) -> bool {
-        self.runs[run].partition != self.runs[run].first_partition
-            && self.units.iter().all(|unit| unit.run != run)
-    }
-
-    /// A run that leaves its first partition has to start in the other one.
+    /// A run that leaves its first partition, or that gets a claim with any change, has to start in the other one.
     pub(super) fn note_switch(&mut self, run: usize, before: &TinyCluster) -> Option<PropertyBreach> {
         let promise = self.runs[run].promise.take_if(|promise| promise.reason == PromiseReason::ChangedPool);
-        if self.is_visiting(run) {
+        if self.runs[run].partition != self.runs[run].first_partition || self.runs[run].claim.is_some() {
             self.promise(run, PromiseReason::ChangedPool, self.job(run).min_size, true);
         }
         promise.filter(|promise| promise.is_binding).map(|promise| before.report_broken(run, promise))
     }
 
-    /// Checks that the waiting `run` is back in its first partition, and that no other one has room which the rest of the
-    /// queue leaves over.
+    /// Checks that the waiting `run` is back in its first partition, and that it could start in no other, on what the rest of
+    /// the queue leaves over or by stopping runs.
     pub(super) fn check_partitions(&self, run: usize) -> Option<PropertyBreach> {
         let waiting = &self.runs[run];
-        let is_free_to_move = waiting.pool == waiting.job.home
-            && self.units.iter().all(|unit| unit.run != run)
-            && !(self.is_visiting(run) && self.now < waiting.switched + SETTLING_TIME);
+        let is_free_to_move =
+            waiting.pool == waiting.job.home && self.units.iter().all(|unit| unit.run != run);
         if waiting.partition.is_none() || !is_free_to_move {
             return None;
         }
-        if self.is_visiting(run) {
+        if waiting.partition != waiting.first_partition {
             return Some(self.report(BreachKind::NoStartAfterMove, run).with(["stays"]));
         }
 
-        let has_room = |partition: usize| {
+        let mut others = (0..PARTITIONS).filter(|partition| Some(*partition) != waiting.partition);
+        others.find_map(|partition| {
             let mut moved = self.clone();
             moved.enter_partition(run, partition);
-            moved.list_placements(run, waiting.job.min_size, RuleReading::Must).any(|gpus| {
-                let after = moved.with_start(run, gpus);
-                moved.rate_start_behind(run, gpus, &after, &|_| true) == StartEffect::Harmless
-            })
-        };
-        let mut others = (0..PARTITIONS).filter(|partition| Some(*partition) != waiting.partition);
-        others.any(has_room).then(|| self.report(BreachKind::CouldStart, run).with(["in-partition"]))
+            moved.runs[run].waits_since = waiting.waits_since;
+            match moved.find_chance_in_place(run) {
+                StartChance::Certain(breach) => Some(breach.with(["in-partition"])),
+                StartChance::None | StartChance::Hidden => None,
+            }
+        })
     }
 }

@@ -6,13 +6,13 @@ use super::finding::{BreachKind, PropertyBreach};
 use super::gpu_set::GpuSet;
 use super::order::StartEffect;
 use super::rights::{GivingWay, list_selections};
-use super::{LONG_GRACE, RuleReading, SETTLING_TIME};
+use super::{LONG_GRACE, RuleReading, SETTLING_TIME, Seconds};
 
 /// Whether a waiting run could start.
 pub(crate) enum StartChance {
     None,
     /// The run could start, but only if the scheduler rearranged running runs or a reservation, which it need not try.
-    GreedyMiss,
+    Hidden,
     Certain(PropertyBreach),
 }
 
@@ -42,26 +42,16 @@ impl TinyCluster {
         }
     }
 
-    /// Returns whether `unit` needs its notice by now, so that its GPUs are free for maintenance, or for a run of the
-    /// holder when the window begins. During the window, [`TinyCluster::find_chance`] covers the holder's runs.
+    /// Returns whether `unit` needs its notice by now, so that its GPUs are free for maintenance, or soon enough for a holder.
+    /// During the window, [`TinyCluster::find_chance`] covers the holder's runs.
     fn must_clear(&self, unit: &RunningUnit, booking: &TinyBooking) -> bool {
         let job = self.job(unit.run);
-        let is_in_the_way = |unit: &RunningUnit| {
-            unit.gpus().overlaps(booking.gpus) && !booking.is_held_by(self.job(unit.run))
-        };
+        let is_in_the_way = unit.gpus().overlaps(booking.gpus) && !booking.is_held_by(job);
         let ends_in_time = self.find_end(unit).is_some_and(|end| end <= booking.from);
-        if !is_in_the_way(unit) || ends_in_time || self.now + job.grace < booking.from {
+        if !is_in_the_way || ends_in_time || self.now + job.grace < booking.from {
             return false;
         }
-        if booking.holder.is_none() || (job.grace > *LONG_GRACE.end() && self.now < booking.from) {
-            return true;
-        }
-        let cleared = self.advance_to(self.now.max(booking.from)).without(is_in_the_way);
-        let spared = cleared.with_start(unit.run, unit.gpus());
-        let runs = self.list_units_of_holder(booking, booking.from);
-        self.now < booking.from
-            && runs.iter().any(|run| cleared.fit_together(&[*run], booking.gpus, RuleReading::Must))
-            && !runs.iter().any(|run| spared.fits(*run, RuleReading::May))
+        booking.holder.is_none() || (job.grace > *LONG_GRACE.end() && self.now < booking.from)
     }
 
     fn find_unbooked_idle(&self, booking: &TinyBooking) -> GpuSet {
@@ -84,8 +74,20 @@ impl TinyCluster {
             .then(|| PropertyBreach::new(BreachKind::BookingMisshapen, self.now).with(["scattered"]))
     }
 
-    /// Searches all placements and sets of victims for a start of the waiting `run` that delays no run ahead of it.
+    /// Searches for a start of the waiting `run` where it is, in its other pools and in its other partitions.
     pub(crate) fn find_chance(&self, run: usize) -> StartChance {
+        let chance = self.find_chance_in_place(run);
+        if matches!(chance, StartChance::Certain(_)) {
+            return chance;
+        }
+        self.list_other_pools(run)
+            .find_map(|pool| self.check_fallback(run, pool))
+            .or_else(|| self.check_partitions(run))
+            .map_or(chance, StartChance::Certain)
+    }
+
+    /// Searches all placements and sets of victims for a start of the waiting `run` that delays no run ahead of it.
+    pub(super) fn find_chance_in_place(&self, run: usize) -> StartChance {
         let size = self.job(run).min_size;
         let options: Vec<_> =
             self.units.iter().map(|unit| self.list_ways(unit, run, size, RuleReading::Must)).collect();
@@ -100,14 +102,11 @@ impl TinyCluster {
                 if effect == StartEffect::Harmless && is_plain {
                     return StartChance::Certain(self.report_chance(run, ways, outcome.gpus));
                 } else if effect != StartEffect::Delays {
-                    chance = StartChance::GreedyMiss;
+                    chance = StartChance::Hidden;
                 }
             }
         }
-        self.list_other_pools(run)
-            .find_map(|pool| self.check_fallback(run, pool))
-            .or_else(|| self.check_partitions(run))
-            .map_or(chance, StartChance::Certain)
+        chance
     }
 
     fn report_chance(&self, run: usize, ways: &[GivingWay<'_>], gpus: GpuSet) -> PropertyBreach {
@@ -165,6 +164,22 @@ impl TinyCluster {
         (0..self.pools.len()).filter(move |other| {
             is_due && *other != pool && self.pools[*other].access == PoolAccess::Fallback
         })
+    }
+
+    /// Returns whether an elastic run of `pool` may grow at its next checkpoint, for which the pool rents and keeps VMs.
+    pub(crate) fn awaits_save(&self, pool: usize) -> bool {
+        self.units.iter().any(|unit| {
+            let run = &self.runs[unit.run];
+            run.pool == pool && run.has_checkpoint && unit.size() < run.job.max_size
+        })
+    }
+
+    /// Returns whether a run waits in `pool`, and a unit or a booking ends within `time`.
+    pub(crate) fn may_start_within(&self, pool: usize, time: Seconds) -> bool {
+        let ends = self.units.iter().filter_map(|unit| self.find_end(unit));
+        let mut changes = ends.chain(self.bookings.iter().flat_map(|booking| [booking.from, booking.until]));
+        self.list_waiting().any(|run| self.runs[run].pool == pool)
+            && changes.any(|change| (self.now..=self.now + time).contains(&change))
     }
 
     /// Returns whether the waiting `run` starts once all units and bookings have ended.

@@ -37,9 +37,6 @@ impl TinyCluster {
         if unit.notice.is_some() || unit.run == run || self.runs[unit.run].pool != self.runs[run].pool {
             return ways;
         }
-        if self.is_visiting(run) && reading == RuleReading::Must {
-            return ways;
-        }
         let mut wanted = self.find_shelter(run, size) - self.booked_for(unit.run);
         if reading == RuleReading::Must {
             wanted = wanted & self.job(run).suitable;
@@ -234,7 +231,10 @@ impl TinyCluster {
         let gpus = unit.members.iter().copied().take(self.job(unit.run).min_size as usize).collect();
         match reading {
             RuleReading::May => !empty.is_at_limit(unit.run, reading),
-            RuleReading::Must => !empty.exceeds_quota(unit.run, gpus, reading),
+            RuleReading::Must => {
+                let unbooked = TinyCluster { bookings: Vec::new(), ..empty };
+                unbooked.find_barrier(unit.run, gpus, reading).is_none()
+            }
         }
     }
 
@@ -287,6 +287,14 @@ impl TinyCluster {
         size: u32,
         reading: RuleReading,
     ) -> Vec<StopOutcome> {
+        // Only borrowed members need give up their slots of the workspace.
+        let shrinks = ways.iter().filter(|way| way.kind == NoticeKind::Shrink);
+        let freed_slots: u32 = shrinks.map(|way| way.unit.size() - way.restart_size).sum();
+        let is_short = i64::from(freed_slots) + self.count_free_slots(run, reading) < size.into();
+        if is_short && reading == RuleReading::Must {
+            return Vec::new();
+        }
+
         // The scheduler need not risk a start that a booking forbids once the victims have used their grace periods.
         let grace = ways.iter().map(|way| self.job(way.unit.run).grace).max();
         let delay = grace.filter(|_| reading == RuleReading::Must && !self.bookings.is_empty());
@@ -352,4 +360,18 @@ pub(super) fn list_selections<T: Copy>(lists: &[Vec<T>]) -> Vec<Vec<T>> {
     }
     selections.sort_by_key(Vec::len);
     selections
+}
+
+/// Lists every order of `items`, beginning with their own.
+pub(super) fn list_orders<T: Copy>(items: &[T]) -> Vec<Vec<T>> {
+    if items.len() <= 1 {
+        return vec![items.to_vec()];
+    }
+
+    let mut orders = Vec::new();
+    for (at, first) in items.iter().enumerate() {
+        let rest = [&items[..at], &items[at + 1..]].concat();
+        orders.extend(list_orders(&rest).into_iter().map(|order| [vec![*first], order].concat()));
+    }
+    orders
 }

@@ -1,7 +1,7 @@
 //! The properties of starts and of moves between pools and partitions: 1, 7, and parts of 4 and 8.
 
 use super::cluster::{
-    PoolAccess, PromiseReason, RunningUnit, StartPromise, TinyBackfill, TinyCluster, TinyRun,
+    PaidClaim, PoolAccess, PromiseReason, RunningUnit, StartPromise, TinyBackfill, TinyCluster, TinyRun,
 };
 use super::finding::{BreachKind, PropertyBreach};
 use super::gpu_set::GpuSet;
@@ -19,13 +19,14 @@ pub(crate) fn check_starts(
     // An elastic run gets its further members after all other starts, although the entry lists them with its first ones.
     let mut widened_last = started.clone();
     widened_last.sort_by_key(|unit| unit.size() > after.job(unit.run).min_size);
-    let illegal = after.list_illegal_starts(&started);
-    if !illegal.is_empty() && !after.list_illegal_starts(&widened_last).is_empty() {
+    let illegal = after.list_illegal_starts(&started, before);
+    if !illegal.is_empty() && !after.list_illegal_starts(&widened_last, before).is_empty() {
         breaches.extend(illegal);
     }
     breaches.extend(started.iter().filter_map(|unit| after.check_model_choice(unit)));
     if !started.is_empty() {
-        breaches.extend(after.list_waiting().filter_map(|run| after.check_reservation(run, &started)));
+        breaches
+            .extend(after.list_waiting().filter_map(|run| after.check_reservation(run, &started, before)));
     }
     for unit in &started {
         after.runs[unit.run].reserved_since = None;
@@ -49,6 +50,9 @@ pub(crate) fn check_starts(
         if before.runs[run].partition != after.runs[run].partition {
             breaches.extend(after.note_switch(run, before));
         }
+        if before.runs[run].claim.is_none() && after.runs[run].claim.is_some() {
+            breaches.extend(after.check_claim(run));
+        }
     }
 }
 
@@ -57,11 +61,52 @@ impl TinyCluster {
         self.without(|unit| units.iter().any(|other| other.id == unit.id))
     }
 
-    /// Checks the starts of `units`, which happen in this order.
-    fn list_illegal_starts(&self, units: &[RunningUnit]) -> Vec<PropertyBreach> {
-        (0..units.len())
-            .filter_map(|at| self.without_units(&units[at..]).check_legality(&units[at]))
-            .collect()
+    /// Checks the starts of `units`, which happen in this order, and may redeem the claims in `before`.
+    fn list_illegal_starts(&self, units: &[RunningUnit], before: &TinyCluster) -> Vec<PropertyBreach> {
+        let check = |at: usize| {
+            let unit = &units[at];
+            let is_first = units[..at].iter().all(|earlier| earlier.run != unit.run);
+            let cluster = self.without_units(&units[at..]);
+            match before.runs[unit.run].claim {
+                Some(claim) if is_first && unit.size() <= claim.size => {
+                    cluster.after_payment(claim).check_legality(unit)
+                }
+                _ => cluster.check_legality(unit),
+            }
+        };
+        (0..units.len()).filter_map(check).collect()
+    }
+
+    /// Returns the cluster with only the quota that still binds the start on `claim`. No other start may have taken what
+    /// the claim has paid for, but what others lend can change, a budget can run out, and a booking needs no quota.
+    fn after_payment(mut self, claim: PaidClaim) -> TinyCluster {
+        let is_booked =
+            |unit: &RunningUnit| self.bookings.iter().any(|booking| booking.gpus.overlaps(unit.gpus()));
+        if self.quota_changed >= claim.since {
+            self.max_running = None;
+        }
+        if self.quota_changed >= claim.since || self.units.iter().any(is_booked) {
+            return self.without_quota();
+        }
+        for quota in &mut self.teams {
+            quota.lending_limit = None;
+            quota.budget = None;
+        }
+        self
+    }
+
+    /// A claim needs its quota and its slots when it is made, once the units that are stopping have ended.
+    fn check_claim(&self, run: usize) -> Option<PropertyBreach> {
+        let mut stopped = self.without(|unit| unit.notice.is_some());
+
+        // An evicted VM that is empty can be replaced, so its GPUs count as left for their owner.
+        let pools = (0..self.pools.len()).filter(|pool| self.pools[*pool].is_rented);
+        let rented: GpuSet = pools.map(|pool| self.gpus_of_pool(pool)).collect();
+        stopped.out_of_service = stopped.out_of_service - ((self.leaving & rented) - self.held_by(|_| true));
+
+        let has_slots = i64::from(self.job(run).min_size) <= stopped.count_free_slots(run, RuleReading::May);
+        let is_paid = has_slots && !stopped.is_at_limit(run, RuleReading::May);
+        (!is_paid).then(|| self.report(BreachKind::IllegalStart, run).with(["claim"]))
     }
 
     fn check_legality(&self, unit: &RunningUnit) -> Option<PropertyBreach> {
@@ -73,7 +118,7 @@ impl TinyCluster {
         } else if self.now < self.runs[unit.run].queued {
             "deferred"
         } else if unit.taken.is_some() {
-            // Waiting parents lend their CPUs, their memory and their quota, also on a node that is being drained.
+            // Waiting parents lend their CPUs, their memory, their quota and their slots, also on a node that is being drained.
             let mut lent =
                 self.without(|other| self.runs.iter().any(|run| run.job.parent == Some(other.run)));
             for node in
@@ -81,6 +126,7 @@ impl TinyCluster {
             {
                 lent.out_of_service = lent.out_of_service - GpuSet::all_of(node);
             }
+            lent.max_running = None;
             lent.find_barrier(unit.run, unit.gpus(), RuleReading::May)?
         } else {
             self.find_barrier(unit.run, unit.gpus(), RuleReading::May)?
@@ -137,14 +183,28 @@ impl TinyCluster {
     }
 
     /// If `first` is ahead of all waiting runs of its pool, the units that have `started` behind it must not delay it.
-    fn check_reservation(&self, first: usize, started: &[RunningUnit]) -> Option<PropertyBreach> {
+    fn check_reservation(
+        &self,
+        first: usize,
+        started: &[RunningUnit],
+        before: &TinyCluster,
+    ) -> Option<PropertyBreach> {
         let is_rival = |run: &usize| *run != first && self.runs[*run].pool == self.runs[first].pool;
         let is_new = |unit: &RunningUnit| started.iter().any(|new| new.id == unit.id);
         // The property assumes true estimates, and there is none of when a stopping unit ends or a promised run starts.
         let is_uncertain = self.units.iter().any(|unit| unit.notice.is_some())
-            || self.list_waiting().any(|run| self.runs[run].promise.is_some());
+            || self
+                .list_waiting()
+                .any(|run| self.runs[run].promise.is_some() || self.runs[run].claim.is_some())
+            || started
+                .iter()
+                .any(|unit| before.runs[unit.run].claim.is_some() && self.runs[unit.run].promise.is_none());
+        // A run that lacks slots of its workspace gets no reservation.
+        let lacks_slots =
+            i64::from(self.job(first).min_size) > self.count_free_slots(first, RuleReading::Must);
         // A deferred run enters the queue in the same instant as another run starts, and either may come first.
         if is_uncertain
+            || lacks_slots
             || self.runs[first].queued == self.now
             || !started.iter().any(|unit| is_rival(&unit.run))
         {
@@ -212,7 +272,8 @@ impl TinyCluster {
         let job = self.job(unit.run);
         let borrows_slot =
             unit.taken.is_some() && self.user_quota.runs.is_some() && job.user == self.job(first).user;
-        let is_brief = job.time.is_some_and(|time| time <= EXPECTED_BOOT_TIME);
+        let is_brief =
+            job.time.is_some_and(|time| time <= EXPECTED_BOOT_TIME.max(self.pool_of(first).boot_time));
         borrows_slot || (is_brief && self.pool_of(first).is_rented) || self.waits_for_lender(first, unit)
     }
 
@@ -302,9 +363,7 @@ impl TinyCluster {
         for (run, TinyRun { job, promise, .. }) in self.runs.iter_mut().enumerate() {
             let Some(promise) = promise.as_mut().filter(|_| run != rival) else { continue };
             let is_safe = job.is_protected && !has_owners && promise.reason == PromiseReason::Restart;
-            let is_outranked = is_privileged
-                || (band > job.band && !is_safe)
-                || promise.reason == PromiseReason::ChangedPool;
+            let is_outranked = is_privileged || (band > job.band && !is_safe);
             promise.is_binding &= !is_outranked;
             promise.size = job.min_size;
         }

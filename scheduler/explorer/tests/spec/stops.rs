@@ -4,7 +4,7 @@ use super::cluster::{NoticeKind, PromiseReason, RunningUnit, StartPromise, TinyB
 use super::finding::{BreachKind, PropertyBreach};
 use super::gpu_set::GpuSet;
 use super::order::StartEffect;
-use super::rights::{GivingWay, list_selections};
+use super::rights::{GivingWay, list_orders, list_selections};
 use super::{DAY, FRESH_FOR_RESIZE, GATHERING_TIME, LONG_GRACE, RuleReading, Seconds};
 
 /// Checks the notices that lead from `before` to `after`, and adds the resulting promises to `after`.
@@ -171,8 +171,12 @@ impl TinyCluster {
         if booking.holder.is_none() || (job.grace > *LONG_GRACE.start() && unit.started < booking.from) {
             return true;
         }
+        if self.now < booking.from {
+            return false;
+        }
+
         // The other units that are stopping count as gone, but those that restart cannot make this stop needless.
-        let window = self.advance_to(self.now.max(booking.from));
+        let window = self.advance_to(self.now);
         let cleared = window.without(|other| other.notice.is_some());
         let spared = window.without(|other| {
             other.id != unit.id && other.notice.is_some_and(|notice| !notice.kind.restarts())
@@ -194,13 +198,13 @@ impl TinyCluster {
                 };
                 cleared.fit_together(runs, within, RuleReading::May)
                     && (!spared.fit_together(runs, within, RuleReading::Must)
-                        || (self.now >= booking.from && matches!(runs[..], [run] if is_kept_out(run))))
+                        || matches!(runs[..], [run] if is_kept_out(run)))
             })
         })
     }
 
     /// Lists the runs of a booking's holder that are queued by `time`, once for each unit that could fit.
-    pub(super) fn list_units_of_holder(&self, booking: &TinyBooking, time: Seconds) -> Vec<usize> {
+    fn list_units_of_holder(&self, booking: &TinyBooking, time: Seconds) -> Vec<usize> {
         let mut units = Vec::new();
         for (index, run) in self.runs.iter().enumerate() {
             if booking.is_held_by(&run.job) && run.pool == booking.pool && run.queued <= time {
@@ -226,9 +230,6 @@ impl TinyCluster {
         victims: &[(u64, NoticeKind)],
     ) -> Result<OwedRestarts, PropertyBreach> {
         let job = self.job(run);
-        if self.is_visiting(run) {
-            return Err(self.report(BreachKind::ForbiddenStop, run).with(["for-other-partition"]));
-        }
         let mut verdict = self.check_decision_at(run, job.min_size, victims);
         // An elastic run may also reclaim the further members that its team's guarantee covers.
         let restarting = self.without(|unit| unit.run == run);
@@ -264,7 +265,14 @@ impl TinyCluster {
         // A notice does not say to which size a run shrinks, so any permitted one will do. The smallest come first.
         let mut decisions = list_selections(&options);
         decisions.retain(|ways| ways.len() == victims.len());
-        decisions.retain(|ways| !stopped.list_outcomes(ways, run, size, RuleReading::May).is_empty());
+        // The restarts may be paid for in any order, which matters if one of them needs no quota but uses it up.
+        let has_outcome =
+            |ways: &[GivingWay<'_>]| !stopped.list_outcomes(ways, run, size, RuleReading::May).is_empty();
+        decisions.retain(|ways| {
+            let (restarts, stops): (Vec<_>, Vec<_>) =
+                ways.iter().copied().partition(|way| way.restart_size > 0);
+            list_orders(&restarts).into_iter().any(|order| has_outcome(&[order, stops.clone()].concat()))
+        });
         if decisions.is_empty() {
             let is_stuck = |ways: &Vec<GivingWay<'_>>| {
                 ways[0].restart_size > 0

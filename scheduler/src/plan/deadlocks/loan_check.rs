@@ -69,7 +69,7 @@ pub(crate) fn choose_loan(
         bookings: list_planned(input, id),
     };
     let placement = PoolPlacement::new(input, queued, nodes, &mut taken, limit);
-    let unplaced = placement.place(&[], &BTreeSet::from([attempt.slot.run]), &mut plan);
+    let unplaced = placement.place(&[], Some(attempt.slot.run), &mut plan);
 
     // A pass that ends early has no reservations yet. The lender asks again within a second.
     if plan.unfinished.contains(&id) {

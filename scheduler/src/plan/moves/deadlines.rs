@@ -1,15 +1,14 @@
 //! Keeps runs with a deadline on low-priority VMs while they are on schedule. A run that falls behind without a VM
 //! moves to a dedicated pool, and one that gets ahead there moves back.
 
-use super::run_moves::{find_dedicated_pools, keep_permitted_pools, move_run};
+use super::routes::Routes;
+use super::run_moves::{MoveTarget, RunMoves, find_dedicated_pools, keep_permitted_pools};
 use crate::command::PlanCommand;
 use crate::ids::{PoolId, RunId};
-use crate::index::Index;
 use crate::mutants::{self, Mutant};
 use crate::plan::assertions::must_exist;
 use crate::plan::pass::{Plan, PlanInput};
 use crate::plan::scaling::node_count::elements_per_node;
-use crate::plan::scaling::pool_growth::{Growth, PoolsView};
 use crate::resources::Tier;
 use crate::state::deadline::Deadline;
 use crate::state::pools::Pool;
@@ -32,19 +31,15 @@ struct DeadlineRun<'a> {
 }
 
 /// Moves runs with a deadline between low-priority and dedicated pools, according to their progress.
-pub(crate) fn keep_deadlines<'a>(
-    input: &PlanInput<'a>,
-    index: &Index,
-    growth: &mut Growth<'_>,
-    plan: &mut Plan,
-) {
-    let mut runs_with_deadline = index.runs_with_deadline(input.now).take(RUNS_PER_PASS).peekable();
+pub(super) fn keep_deadlines(moves: &mut RunMoves<'_>, plan: &mut Plan) {
+    let input = moves.input;
+    let mut runs_with_deadline = moves.index.runs_with_deadline(input.now).take(RUNS_PER_PASS).peekable();
     if runs_with_deadline.peek().is_none() {
         return;
     }
 
     let decided = plan.decided_runs();
-    let mut dedicated: DedicatedPools<'a> = BTreeMap::new();
+    let mut dedicated: DedicatedPools<'_> = BTreeMap::new();
     for id in runs_with_deadline.filter(|id| !decided.contains(id)) {
         let Some(run) = must_exist(input.state.run(id)) else { continue };
         let Some(pool) = input.state.pool(run.pool) else { continue };
@@ -53,10 +48,10 @@ pub(crate) fn keep_deadlines<'a>(
 
         match pool.settings.tier {
             Tier::LowPriority if run.startable() > 0 => {
-                wait_or_move(input, index, DeadlineRun { id, run, pool, others }, growth, plan);
+                wait_or_move(moves, DeadlineRun { id, run, pool, others }, plan);
             }
             Tier::Dedicated if run.startable() > 0 => {
-                move_anywhere(input, index, DeadlineRun { id, run, pool, others }, growth, plan);
+                move_anywhere(moves, DeadlineRun { id, run, pool, others }, plan);
             }
             Tier::Dedicated => return_to_low_priority(input, id, run, pool, plan),
             Tier::LowPriority => {}
@@ -93,12 +88,11 @@ fn move_time(dedicated: &[(PoolId, &Pool)]) -> Option<Millis> {
 /// Moves a run that waits for a low-priority VM to a dedicated pool, once the run is behind schedule and no VM is
 /// coming for it.
 fn wait_or_move(
-    input: &PlanInput<'_>,
-    index: &Index,
+    moves: &mut RunMoves<'_>,
     DeadlineRun { id, run, pool, others }: DeadlineRun<'_>,
-    growth: &mut Growth<'_>,
     plan: &mut Plan,
 ) {
+    let input = moves.input;
     let Some(deadline) = move_time(others).and_then(|change| deadline(run, change)) else { return };
     let done = worked(run);
     let passed = input.now.since(run.queued);
@@ -113,37 +107,36 @@ fn wait_or_move(
     }
     plan.waits = true;
     // Booting nodes may go to other runs, so a run with no slack before its deadline does not wait for them.
-    if deadline.is_last(done, passed) || !is_coming(index, run, pool, growth) {
-        move_run(input, id, others, PoolsView::of(index), growth, plan);
+    if deadline.is_last(done, passed) || !is_coming(moves, run, pool) {
+        moves.move_run(id, others, MoveTarget::AnyNodes, plan);
     }
 }
 
 /// Returns `true` if `pool` has already requested enough nodes for `run`, or can request them.
-fn is_coming(index: &Index, run: &Run, pool: &Pool, growth: &mut Growth<'_>) -> bool {
+fn is_coming(moves: &mut RunMoves<'_>, run: &Run, pool: &Pool) -> bool {
     let demand = run.demand();
     let needed = u64::from(demand.members.div_ceil(elements_per_node(pool.capacity(), &demand.need)));
-    let coming = index.pool_nodes(run.pool).map_or(0, |nodes| nodes.coming().len() as u64);
-    coming + growth.nodes(run.pool, pool) >= needed
+    let coming = moves.index.pool_nodes(run.pool).map_or(0, |nodes| nodes.coming().len() as u64);
+    coming + moves.growth.nodes(run.pool, pool) >= needed
 }
 
 /// Moves a run that waits for a dedicated VM to any other pool that has a VM for it, unless its own pool is getting
 /// one.
 fn move_anywhere(
-    input: &PlanInput<'_>,
-    index: &Index,
+    moves: &mut RunMoves<'_>,
     DeadlineRun { id, run, pool, others }: DeadlineRun<'_>,
-    growth: &mut Growth<'_>,
     plan: &mut Plan,
 ) {
+    let input = moves.input;
     let Some(cheaper) = run.terms.as_ref().and_then(|settings| settings.cheaper) else { return };
-    if is_coming(index, run, pool, growth) {
+    if is_coming(moves, run, pool) {
         return;
     }
     plan.waits = true;
     let cheaper = input.state.pool(cheaper).map(|pool| (cheaper, pool));
     let others = others.iter().copied().filter(|(other, _)| *other != run.pool);
     let anywhere: Vec<(PoolId, &Pool)> = others.chain(cheaper).collect();
-    move_run(input, id, &anywhere, PoolsView::of(index), growth, plan);
+    moves.move_run(id, &anywhere, MoveTarget::AnyNodes, plan);
 }
 
 /// Sends `run` back to the low-priority pool from which it came, once it is far enough ahead of schedule.
@@ -159,9 +152,15 @@ fn return_to_low_priority(input: &PlanInput<'_>, id: RunId, run: &Run, pool: &Po
         return;
     }
 
-    let cheaper = settings.cheaper.filter(|from| input.state.may_choose_pool(*from));
-    let Some(cheaper) = cheaper.and_then(|from| input.state.pool(from)) else { return };
-    let change = pool.usual_boot_time().max(cheaper.usual_boot_time());
+    let state = input.state;
+    let Some(from) = settings.cheaper.filter(|from| state.may_choose_pool(*from)) else { return };
+    let Some(cheaper) = state.pool(from) else { return };
+
+    // The run must not count as behind once it is back, so take the longest time with which any rule judges it there.
+    let mut pools = find_dedicated_pools(state, cheaper);
+    pools.extend(Routes::new(input).find_fallbacks(from));
+    pools.extend([(from, cheaper), (run.pool, pool)]);
+    let Some(change) = move_time(&pools) else { return };
     let Some(deadline) = deadline(run, change) else { return };
 
     // Only work up to the last checkpoint counts, because the move loses the rest.

@@ -2,28 +2,22 @@
 //! dedicated pool if their low-priority VMs were evicted too often.
 
 use super::routes::{FallbackRoute, Routes, fallback_delay};
-use super::run_moves::{
-    MoveObstacle, find_dedicated_pools, find_obstacle, is_settled, keep_permitted_pools, may_take, move_run,
-};
+use super::run_moves::{MoveObstacle, MoveTarget, RunMoves, find_dedicated_pools, keep_permitted_pools};
 use crate::ids::{PoolId, RunId};
-use crate::index::{Index, Queue, Rank, ShapeQueue};
+use crate::index::{Index, Nodes, Queue, Rank, ShapeQueue};
 use crate::plan::assertions::must_exist;
 use crate::plan::bookings::list_planned;
 use crate::plan::pass::{Plan, PlanInput};
 use crate::plan::placement::eligibility::Eligibility;
-use crate::plan::placement::probe::can_start_in;
 use crate::plan::placement::timeline::{PoolInPass, PoolTimeline};
 use crate::plan::placement::unplaced::Unplaced;
 use crate::plan::queue::queue_walk::QueueWalk;
-use crate::plan::scaling::pool_growth::is_served_by_new_nodes;
-use crate::plan::scaling::pool_growth::{Growth, PoolsView};
+use crate::plan::scaling::pool_growth::{Growth, is_served_by_new_nodes};
 use crate::plan::scenario::PoolScenario;
 use crate::resources::Tier;
 use crate::state::pools::Pool;
-use crate::state::run_quota::{Holding, QuotaSubject};
 use crate::state::runs::Run;
 use crate::time::Millis;
-use std::collections::BTreeSet;
 
 /// The maximum number of a pool's runs that move in one pass, and also of runs with the same demand that are tried.
 const MOVES_PER_PASS: usize = 256;
@@ -31,51 +25,70 @@ const MOVES_PER_PASS: usize = 256;
 const TRIES_PER_PASS: usize = 1024;
 /// The maximum number of waiting guests that one pass checks. The next pass starts with a different guest.
 const GUESTS_PER_PASS: usize = 128;
+/// The time for which a guest that has not started since its move stays in its pool. A provider that keeps failing would
+/// otherwise send it back and forth.
+const SETTLE_TIME: Millis = Millis::seconds(30);
+
+/// A pool that has runs which may have to leave it.
+pub(super) struct Overflow {
+    pool: PoolId,
+    leaving: LeavingRuns,
+}
+
+/// Which runs may use the fallbacks of their pool.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum LeavingRuns {
+    None,
+    /// Those that new nodes of the pool will not serve.
+    Unserved,
+    /// Without backfill, new nodes help no run while the first one cannot start on them.
+    All,
+}
+
+impl Overflow {
+    pub(super) fn find(
+        view: PoolInPass<'_>,
+        unplaced: &Unplaced<'_>,
+        growth: &mut Growth<'_>,
+    ) -> Option<Overflow> {
+        let PoolInPass { input, id, pool, nodes } = view;
+        let queue = unplaced.queue?;
+
+        // Single runs stay while the pool gets nodes. Those may not be enough for a gang, and do not help a run at a limit.
+        let may_fall_back = !pool.settings.policy.fallbacks.is_empty()
+            && (unplaced.has_limited
+                || unplaced.first_gang.is_some()
+                || (!unplaced.is_empty() && !gets_nodes(id, pool, nodes, growth)));
+        let leaving = match unplaced.head {
+            _ if !may_fall_back => LeavingRuns::None,
+            Some((head, _)) if !awaits_nodes(input, head, nodes, growth) => LeavingRuns::All,
+            _ => LeavingRuns::Unserved,
+        };
+
+        let has_evicted =
+            pool.settings.tier == Tier::LowPriority && queue.evicted_too_often().next().is_some();
+        (may_fall_back || has_evicted).then_some(Overflow { pool: id, leaving })
+    }
+}
 
 /// Moves the runs that a pool could not place to its fallbacks, in queue order.
-pub(crate) fn fall_back(
-    input: &PlanInput<'_>,
-    id: PoolId,
-    pool: &Pool,
-    pools: PoolsView<'_>,
-    unplaced: &Unplaced<'_>,
-    growth: &mut Growth<'_>,
-    plan: &mut Plan,
-) {
-    let Some(queue) = unplaced.queue else { return };
+pub(super) fn fall_back(moves: &mut RunMoves<'_>, Overflow { pool: id, leaving }: Overflow, plan: &mut Plan) {
+    let state = moves.input.state;
+    let Some((pool, queue)) = state.pool(id).zip(moves.index.queue(id)) else { return };
 
-    // Runs that were evicted too often go to dedicated VMs. Changes in other pools do not mark this pool as dirty, so replan
-    // it periodically.
+    // Changes in other pools do not mark this pool as dirty, so replan it periodically.
+    plan.waits = true;
+
+    // Runs that were evicted too often go to dedicated VMs.
     if pool.settings.tier == Tier::LowPriority {
         for run in queue.evicted_too_often().take(MOVES_PER_PASS) {
-            plan.waits = true;
-            let dedicated = keep_permitted_pools(input.state, run, &find_dedicated_pools(input.state, pool));
-            move_run(input, run, &dedicated, pools, growth, plan);
+            let dedicated = keep_permitted_pools(state, run, &find_dedicated_pools(state, pool));
+            moves.move_run(run, &dedicated, MoveTarget::AnyNodes, plan);
         }
     }
 
-    // Single runs stay while the pool gets nodes. Those may not be enough for a gang, and do not help a run at a limit.
-    if pool.settings.policy.fallbacks.is_empty() || (unplaced.is_empty() && !unplaced.has_limited) {
-        return;
-    }
-    if !unplaced.has_limited && unplaced.first_gang.is_none() && gets_nodes(id, pool, pools, growth) {
-        return;
-    }
-    plan.waits = true;
-
-    // While the moves are chosen, keep the quota that recently moved runs will need in other pools.
-    let decided = plan.decided_runs();
-    let arrivals = Vec::from_iter(growth.arrivals.iter().copied().filter(|run| !decided.contains(run)));
-    for (subject, holding) in list_charges(input, &arrivals, id) {
-        growth.quota.charge(&subject, &[holding], input.moment());
-    }
-
-    // Without backfill, new nodes help no run while the first one cannot start on them.
-    let is_stuck = unplaced.head.is_some_and(|(head, _)| !awaits_nodes(input, head, pools, growth));
-    Mover::new(input, pools, growth, plan).move_queue(id, pool, queue, is_stuck);
-
-    for (subject, holding) in list_charges(input, &arrivals, id) {
-        growth.quota.refund(&subject, &[holding], input.moment());
+    if leaving != LeavingRuns::None {
+        Mover::new(moves, plan).move_queue(id, pool, queue, leaving);
     }
 }
 
@@ -83,107 +96,76 @@ pub(crate) fn fall_back(
 /// another of its fallbacks.
 ///
 /// Every pass does this, since the capacity that guests wait for appears in pools other than the one that they are in.
-pub(crate) fn move_guests(input: &PlanInput<'_>, index: &Index, growth: &mut Growth<'_>, plan: &mut Plan) {
-    let state = input.state;
+pub(super) fn move_guests(moves: &mut RunMoves<'_>, plan: &mut Plan) {
+    let PlanInput { state, now, .. } = *moves.input;
     let find = |id| {
         let run = state.run(id)?;
         let host = state.pool(run.pool)?;
         Some((Rank::of(id, run, &host.settings), run))
     };
-    let mut guests: Vec<_> = index.waiting_guests(input.now).take(GUESTS_PER_PASS).filter_map(find).collect();
+    let mut guests: Vec<_> = moves.index.waiting_guests(now).take(GUESTS_PER_PASS).filter_map(find).collect();
     if guests.is_empty() {
         return;
     }
     guests.sort_unstable_by_key(|(rank, _)| *rank);
     plan.waits = true;
-    let mut mover = Mover::new(input, PoolsView::of(index), growth, plan);
+    let mut mover = Mover::new(moves, plan);
     for (rank, run) in guests {
         mover.move_guest(rank.run(), run);
     }
 }
 
-/// Lists the runs that have just moved to another pool, and have not started there yet. They matter only to run quotas.
-pub(crate) fn list_arrivals(input: &PlanInput<'_>, index: &Index) -> Vec<RunId> {
-    let state = input.state;
-    if state.run_quota().is_empty() {
-        return Vec::new();
-    }
-
-    let has_just_arrived = |id: &RunId| {
-        must_exist(state.run(*id))
-            .is_some_and(|run| run.elements.counts().placed == 0 && !is_settled(input, *id, run))
-    };
-    index.waiting_guests(input.now).take(GUESTS_PER_PASS).filter(has_just_arrived).collect()
-}
-
-/// Lists the quota that `arrivals` will need in pools other than `except`.
-pub(crate) fn list_charges<'a>(
-    input: &'a PlanInput<'_>,
-    arrivals: &'a [RunId],
-    except: PoolId,
-) -> impl Iterator<Item = (QuotaSubject<'a>, Holding<'a>)> {
-    let state = input.state;
-    arrivals.iter().filter_map(move |id| {
-        let run = state.run(*id).filter(|run| run.pool != except)?;
-        let pool = state.pool(run.pool)?;
-        Some((state.find_subject(*id, pool), state.find_holding(*id, pool, run.need, run.members(), None)))
-    })
+/// Returns `true` if `run` has started since its last move, has waited for [`SETTLE_TIME`] since then, or has never
+/// moved.
+fn is_settled(input: &PlanInput<'_>, id: RunId, run: &Run) -> bool {
+    let moved = input.state.guests.get(&id).map(|guest| guest.moved);
+    moved.is_none_or(|moved| run.waits_since > moved || moved.after(SETTLE_TIME) <= input.now)
 }
 
 /// Returns `true` if `pool` has requested nodes that are not ready yet, or can request some.
-fn gets_nodes(id: PoolId, pool: &Pool, pools: PoolsView<'_>, growth: &mut Growth<'_>) -> bool {
-    pools.nodes.pool(id).is_some_and(|nodes| nodes.coming().next().is_some()) || growth.nodes(id, pool) > 0
+fn gets_nodes(id: PoolId, pool: &Pool, nodes: &Nodes, growth: &mut Growth<'_>) -> bool {
+    nodes.pool(id).is_some_and(|nodes| nodes.coming().next().is_some()) || growth.nodes(id, pool) > 0
 }
 
 /// Returns `true` if new nodes of its present pool will let the run `id` start, which therefore does not move.
-fn awaits_nodes(input: &PlanInput<'_>, id: RunId, pools: PoolsView<'_>, growth: &mut Growth<'_>) -> bool {
+fn awaits_nodes(input: &PlanInput<'_>, id: RunId, nodes: &Nodes, growth: &mut Growth<'_>) -> bool {
     let Some(run) = must_exist(input.state.run(id)) else { return false };
     let Some(pool) = input.state.pool(run.pool) else { return false };
-    if !gets_nodes(run.pool, pool, pools, growth) {
+    if !gets_nodes(run.pool, pool, nodes, growth) {
         return false;
     }
     let timeline = PoolTimeline::new(list_planned(input, run.pool));
     let demand = run.demand();
-    let view = PoolInPass { input, id: run.pool, pool, nodes: pools.nodes };
+    let view = PoolInPass { input, id: run.pool, pool, nodes };
     let mut scenario = PoolScenario::new(view, &timeline, input.silent, None);
     scenario.quota.clone_from(&growth.quota);
     is_served_by_new_nodes(&scenario, Eligibility::new(id, &demand), &demand, growth.nodes(run.pool, pool))
 }
 
 /// Decides the moves of one stage of a pass.
-struct Mover<'a, 'g> {
+struct Mover<'a, 'm> {
     input: &'a PlanInput<'a>,
-    pools: PoolsView<'a>,
-    growth: &'a mut Growth<'g>,
-    plan: &'a mut Plan,
+    moves: &'m mut RunMoves<'a>,
+    plan: &'m mut Plan,
     routes: Routes<'a>,
-    /// The runs that earlier stages have started or moved, and those that stay because they have claimed what a
-    /// preemption frees.
-    decided: BTreeSet<RunId>,
     moves_left: usize,
     tries_left: usize,
 }
 
-impl<'a, 'g> Mover<'a, 'g> {
-    fn new(
-        input: &'a PlanInput<'a>,
-        pools: PoolsView<'a>,
-        growth: &'a mut Growth<'g>,
-        plan: &'a mut Plan,
-    ) -> Self {
+impl<'a, 'm> Mover<'a, 'm> {
+    fn new(moves: &'m mut RunMoves<'a>, plan: &'m mut Plan) -> Self {
+        let input = moves.input;
         let routes = Routes::new(input);
-        let mut decided = plan.decided_runs();
-        decided.extend(input.state.claims().map(|(run, _)| run));
-        Mover {
-            input,
-            pools,
-            growth,
-            plan,
-            routes,
-            decided,
-            moves_left: MOVES_PER_PASS,
-            tries_left: TRIES_PER_PASS,
-        }
+        Mover { input, moves, plan, routes, moves_left: MOVES_PER_PASS, tries_left: TRIES_PER_PASS }
+    }
+
+    /// Returns whether the run `id` has just started or moved, or stays because it has a claim.
+    fn is_decided(&self, id: RunId) -> bool {
+        self.moves.decided.contains(&id) || self.input.state.claim(id).is_some()
+    }
+
+    fn awaits_nodes(&mut self, id: RunId) -> bool {
+        awaits_nodes(self.input, id, self.moves.index.nodes(), &mut self.moves.growth)
     }
 
     fn is_spent(&self) -> bool {
@@ -191,9 +173,8 @@ impl<'a, 'g> Mover<'a, 'g> {
     }
 
     /// Moves runs from `queue` to the fallbacks of `pool`. Every branch of the queue whose runs have not waited long
-    /// enough or are too large is skipped, so that the queue's length does not matter. If the queue `is_stuck`, no run
-    /// stays for new nodes.
-    fn move_queue(&mut self, id: PoolId, pool: &Pool, queue: &Queue, is_stuck: bool) {
+    /// enough or are too large is skipped, so that the queue's length does not matter.
+    fn move_queue(&mut self, id: PoolId, pool: &Pool, queue: &Queue, leaving: LeavingRuns) {
         let input = self.input;
         let fallbacks = self.routes.find_fallbacks(id).to_vec();
         let delay = fallback_delay(input.state, id);
@@ -208,7 +189,7 @@ impl<'a, 'g> Mover<'a, 'g> {
             if !self.is_due(demands.bounds.queued.after(delay)) {
                 continue;
             }
-            if !fallbacks.iter().any(|to| may_take(input, (min, first.run()), *to, self.pools, self.growth)) {
+            if !fallbacks.iter().any(|to| self.moves.may_take((min, first.run()), *to, self.plan)) {
                 continue;
             }
 
@@ -217,7 +198,7 @@ impl<'a, 'g> Mover<'a, 'g> {
                 for side in sides {
                     walk.push(lane, side.bounds.first, side);
                 }
-            } else if !is_stuck && awaits_nodes(input, first.run(), self.pools, self.growth) {
+            } else if leaving == LeavingRuns::Unserved && self.awaits_nodes(first.run()) {
                 self.tries_left -= 1;
             } else if let Some(shape) = lane.shape(min) {
                 self.move_equal_runs(shape, fallbacks.len());
@@ -233,7 +214,7 @@ impl<'a, 'g> Mover<'a, 'g> {
             if tries == MOVES_PER_PASS || self.is_spent() {
                 return;
             }
-            if self.decided.contains(&id) {
+            if self.is_decided(id) {
                 continue;
             }
             let Some(run) = must_exist(state.run(id)) else { continue };
@@ -245,7 +226,7 @@ impl<'a, 'g> Mover<'a, 'g> {
                 continue;
             }
             let targets = self.find_due_pools(id, run);
-            if move_run(self.input, id, &targets, self.pools, self.growth, self.plan) {
+            if self.moves.move_run(id, &targets, MoveTarget::AnyNodes, self.plan) {
                 self.moves_left -= 1;
                 continue;
             }
@@ -265,7 +246,6 @@ impl<'a, 'g> Mover<'a, 'g> {
 
     fn move_guest(&mut self, id: RunId, run: &Run) {
         let input = self.input;
-        let pools = self.pools;
         let state = input.state;
         self.plan.steps += 1;
 
@@ -273,17 +253,18 @@ impl<'a, 'g> Mover<'a, 'g> {
             state.workspace_of(run.workspace).is_some_and(|workspace| workspace.room() < run.members());
         // An unfinished pass may not have tried to place the run.
         let is_untried = self.plan.unfinished.contains(&run.pool);
-        if is_limited || is_untried || self.decided.contains(&id) || !is_settled(input, id, run) {
+        if is_limited || is_untried || self.is_decided(id) || !is_settled(input, id, run) {
             return;
         }
 
         let mut to = self.find_due_pools(id, run);
-        if awaits_nodes(input, id, pools, self.growth) {
-            // A node is already on its way, so move the run only if it can start in its home pool.
-            let home = state.home_pool(id);
-            to.retain(|(to, _)| Some(*to) == home && can_start_in(input, *to, id, pools, self.growth));
+        let mut target = MoveTarget::AnyNodes;
+        if self.awaits_nodes(id) {
+            // A node is already on its way, so move the run only if it can start in its home pool at once.
+            to.retain(|(to, _)| Some(*to) == state.home_pool(id));
+            target = MoveTarget::ReadyNodes;
         }
-        move_run(input, id, &to, pools, self.growth, self.plan);
+        self.moves.move_run(id, &to, target, self.plan);
     }
 
     fn find_due_pools(&mut self, id: RunId, run: &Run) -> Vec<(PoolId, &'a Pool)> {
@@ -313,18 +294,18 @@ pub(crate) struct FallbackObstacles {
 pub(crate) fn find_fallback_obstacles(input: &PlanInput<'_>, index: &Index, id: RunId) -> FallbackObstacles {
     let state = input.state;
     let mut found = FallbackObstacles::default();
-    let pools = PoolsView::of(index);
-    let mut growth = Growth::of(input);
+    let plan = Plan::default();
+    let mut moves = RunMoves::new(input, index, state.quota().clone(), &plan);
     let Some((run, pool)) = state.run(id).and_then(|run| Some((run, state.pool(run.pool)?))) else {
         return found;
     };
-    if awaits_nodes(input, id, pools, &mut growth) {
+    if awaits_nodes(input, id, index.nodes(), &mut moves.growth) {
         return found;
     }
 
     for FallbackRoute { to, due } in Routes::new(input).find(id, run) {
         let name = to.1.settings.name.clone();
-        match find_obstacle(input, id, run, to, pools, &mut growth) {
+        match moves.find_arrival(id, to, &plan).err() {
             None | Some(MoveObstacle::Full) if due > input.now => found.delayed.push((due, name)),
             Some(obstacle) => found.blocked.push((obstacle, name)),
             None => {}

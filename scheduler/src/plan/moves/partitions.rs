@@ -1,114 +1,134 @@
-//! Moves a waiting run that names several partitions to the first one in which it can start.
+//! Moves a waiting run that names several partitions to one in which it starts, on free resources or by stopping runs.
 
+use super::run_moves::RunMoves;
 use crate::command::PlanCommand;
-use crate::ids::RunId;
-use crate::partition::PartitionTerms;
-use crate::plan::pass::{Plan, PlanInput};
-use crate::plan::placement::eligibility::Eligibility;
-use crate::plan::placement::timeline::PoolInPass;
-use crate::plan::placement::unplaced::Unplaced;
+use crate::ids::{PoolId, RunId};
+use crate::plan::assertions::must_exist;
+use crate::plan::pass::Plan;
 use crate::state::State;
 use std::collections::BTreeSet;
 
 /// The number of a pool's oldest such runs that one pass checks. It also checks as many others.
 pub(crate) const RUNS_PER_PASS: usize = 16;
 
-/// Moves one of `runs`, which the pass has left waiting. The next pass starts it, and then moves the next run.
-/// `first_command` is the position of the pool's first command in `plan`.
-pub(crate) fn switch_partition(
-    view: PoolInPass<'_>,
+/// How a run starts in another partition, with the commands that follow the change.
+enum PartitionStart {
+    OnFreeResources(Vec<PlanCommand>),
+    ByStops(Vec<PlanCommand>),
+}
+
+/// Tries the other partitions of `runs`, which the pass has left waiting in `pool`.
+pub(super) fn switch_partitions(
+    moves: &mut RunMoves<'_>,
+    pool: PoolId,
     runs: &BTreeSet<RunId>,
-    unplaced: &Unplaced<'_>,
-    first_command: usize,
     plan: &mut Plan,
 ) {
-    if runs.is_empty() || unplaced.queue.is_none() || plan.unfinished.contains(&view.id) {
-        return;
-    }
+    let state = moves.input.state;
 
     // A run at a limit does not count as waiting, but room can still appear for it in another partition.
     plan.waits = true;
 
-    // After any of these decisions the next pass can reserve other resources, so only that pass knows what is left over.
-    let changes_queue = |command: &PlanCommand| {
-        use PlanCommand::{Move, Rearrange, Start, StartGang};
-        matches!(command, Start { .. } | StartGang { .. } | Move { .. } | Rearrange(_))
-    };
-    if plan.commands[first_command..].iter().any(changes_queue) {
-        return;
-    }
+    // A pass makes one decision about stops in a pool.
+    let mut may_stop = plan.stops.iter().all(|(other, _)| *other != pool);
+    let mut stuck = Vec::new();
+    for &id in runs {
+        if moves.decided.contains(&id) || state.claim(id).is_some() {
+            continue;
+        }
+        let Some(run) = must_exist(state.run(id)) else { continue };
+        let open = list_open_partitions(state, id);
+        let present = state.settings(id).and_then(|settings| settings.find_partition());
 
-    for &run in runs {
-        if let Some(partition) = choose_partition(view, run, unplaced, plan) {
-            plan.commands.push(PlanCommand::SwitchPartition { run, partition });
-            return;
+        // A user's equal runs would fail in the same way.
+        let kind = (state.owner(id), run.team(), run.band, run.demand(), present, open.clone());
+        let others = open.iter().copied().filter(|partition| Some(*partition) != present);
+        let found =
+            if stuck.contains(&kind) { None } else { choose_partition(moves, id, pool, others, plan) };
+
+        let switch =
+            |partition: &str| PlanCommand::SwitchPartition { run: id, partition: partition.to_owned() };
+        match found {
+            Some((partition, PartitionStart::OnFreeResources(claim))) => {
+                moves.commit(id, pool, [vec![switch(partition)], claim].concat(), plan);
+            }
+            Some((partition, PartitionStart::ByStops(stops))) if may_stop => {
+                may_stop = false;
+                moves.commit(id, pool, [vec![switch(partition)], stops].concat(), plan);
+            }
+            Some((_, PartitionStart::ByStops(_))) => {}
+
+            // A run that starts nowhere waits in its first partition, where it may get a reservation.
+            None => {
+                stuck.push(kind);
+                if let Some(first) = open.first().filter(|first| may_stop && Some(**first) != present) {
+                    moves.commit(id, pool, vec![switch(first)], plan);
+                }
+            }
         }
     }
 }
 
-/// Returns whether the run `id` waits outside its first partition. It has come there for free room, and stops no run.
-pub(crate) fn is_visiting(state: &State, id: RunId) -> bool {
-    let Some(choice) = state.settings(id).and_then(|settings| settings.partitions.as_ref()) else {
-        return false;
-    };
-    let first = choice.alternatives.iter().find(|terms| state.may_enter_partition(id, terms));
-    first.is_some_and(|first| choice.current.as_ref() != Some(&first.partition))
-        && state.run(id).is_some_and(|run| state.can_switch_partition(id, run))
+/// Lists the partitions of the run `id` that its owner may still use, in order of preference.
+fn list_open_partitions(state: &State, id: RunId) -> Vec<&str> {
+    let choice = state.settings(id).and_then(|settings| settings.partitions.as_ref());
+    let all = choice.into_iter().flat_map(|choice| &choice.alternatives);
+    all.filter(|terms| state.may_enter_partition(id, terms)).map(|terms| terms.partition.as_str()).collect()
 }
 
-/// Returns the first partition with room for the run `id`, or else its first one. Returns `None` if the run is to stay.
-fn choose_partition(
-    view: PoolInPass<'_>,
+/// Returns the first of `partitions` that has free resources for the run `id`, or else the first in which it may stop runs.
+fn choose_partition<'p>(
+    moves: &mut RunMoves<'_>,
     id: RunId,
-    unplaced: &Unplaced<'_>,
+    pool: PoolId,
+    partitions: impl Iterator<Item = &'p str>,
     plan: &mut Plan,
-) -> Option<String> {
-    let state = view.input.state;
-    let choice = state.settings(id)?.partitions.as_ref()?;
-    if view.input.now < choice.stays_until {
-        plan.look_again_at(choice.stays_until);
-        return None;
-    }
-    if state.claim(id).is_some() {
-        return None;
-    }
+) -> Option<(&'p str, PartitionStart)> {
+    let mut by_stops = None;
+    for partition in partitions {
+        let Some(tried) = moves.prepare_trial(pool, plan).try_partition(id, partition) else { continue };
 
-    let is_present = |terms: &&PartitionTerms| choice.current.as_ref() == Some(&terms.partition);
-    let has_room = |terms: &&PartitionTerms| has_room(view, id, terms, unplaced);
-    let open =
-        Vec::from_iter(choice.alternatives.iter().filter(|terms| state.may_enter_partition(id, terms)));
-
-    // A run that waits although its partition has room waits for its turn, and would do so in any other partition.
-    let waits_for_turn = || open.iter().copied().filter(is_present).any(|terms| has_room(&terms));
-    let with_room = open.iter().copied().filter(|terms| !is_present(terms)).find(has_room);
-    let best = match with_room {
-        Some(terms) if !waits_for_turn() => terms,
-        _ => *open.first()?,
-    };
-    (!is_present(&best)).then(|| best.partition.clone())
+        // A stop may become due later, such as after `min_run_time`.
+        if let Some(moment) = tried.look_again {
+            plan.look_again_at(moment);
+        }
+        match read_start(moves, id, pool, tried) {
+            Some(start @ PartitionStart::OnFreeResources(_)) => return Some((partition, start)),
+            Some(start) if by_stops.is_none() => by_stops = Some((partition, start)),
+            _ => {}
+        }
+    }
+    by_stops
 }
 
-/// Returns whether the run `id` would start at once under `terms`, in what the pass has left and not reserved.
-fn has_room(view: PoolInPass<'_>, id: RunId, terms: &PartitionTerms, unplaced: &Unplaced<'_>) -> bool {
-    // Without backfill, no run passes the first one.
-    if unplaced.head.is_some_and(|(head, _)| head != id) {
-        return false;
+/// Returns how the pass `tried` starts the run `id`, if it does.
+fn read_start(moves: &RunMoves<'_>, id: RunId, pool: PoolId, tried: Plan) -> Option<PartitionStart> {
+    let state = moves.input.state;
+    if let Some((_, mut places)) = tried.list_starts().find(|(run, _)| *run == id) {
+        // An elastic run claims its minimum, and borrows the rest when it starts.
+        places.truncate(state.run(id)?.members() as usize);
+        if !moves.are_ready(&places) {
+            places.clear();
+        }
+        let mut claim = Plan::default();
+        claim.claim_start(state, id, pool, places);
+        return Some(PartitionStart::OnFreeResources(claim.commands));
     }
 
-    let Some(nodes) = view.nodes.pool(view.id) else { return false };
-    let hosts = Vec::from_iter(nodes.hosts(&terms.need).into_iter().map(|(node, _)| node));
-    if hosts.is_empty() {
-        return false;
+    // Stops that depend on what only the trial has started are left to a later pass.
+    let is_real = |command: &PlanCommand| match command {
+        PlanCommand::Rearrange(decision) if decision.by == Some(id) => {
+            let mut fences = decision.stops.iter().flat_map(|stop| &stop.fences);
+            fences.all(|fence| state.attempt(*fence).is_some())
+                && decision.claims.iter().all(|(_, places)| moves.are_ready(places))
+        }
+        _ => false,
+    };
+    if !tried.commands.iter().any(is_real) || tried.list_starts().next().is_some() {
+        return None;
     }
 
-    let mut state = view.input.state.fork();
-    state.adopt_partition(id, terms);
-    let Some(demand) = state.run(id).map(|run| run.demand()) else { return false };
-    if state.workspace_of(view.pool.workspace).is_some_and(|workspace| workspace.room() < demand.members) {
-        return false;
-    }
-
-    let input = PlanInput { state: &state, ..*view.input };
-    let view = PoolInPass { input: &input, id: view.id, pool: view.pool, nodes: view.nodes };
-    unplaced.to_scenario(view).fit(Eligibility::new(id, &demand), &demand, &hosts).is_ok()
+    let mut stops = tried.commands;
+    stops.retain(|command| matches!(command, PlanCommand::ReleaseClaim { .. } | PlanCommand::Rearrange(_)));
+    Some(PartitionStart::ByStops(stops))
 }

@@ -1,29 +1,25 @@
 //! Moves a waiting run to another pool.
 
-use crate::command::PlanCommand;
+use crate::command::{Place, PlanCommand};
 use crate::demand::Demand;
 use crate::ids::{PoolId, RunId};
+use crate::index::Index;
 use crate::limits::agreed;
 use crate::mutants::{self, Mutant};
-use crate::plan::bookings::list_planned;
 use crate::plan::pass::{Plan, PlanInput};
 use crate::plan::placement::constraints::PoolConstraints;
-use crate::plan::placement::eligibility::Eligibility;
-use crate::plan::placement::probe::{can_start_in, may_start_in};
 use crate::plan::scaling::node_count::elements_per_node;
-use crate::plan::scaling::pool_growth::are_new_nodes_booked;
-use crate::plan::scaling::pool_growth::{Growth, PoolsView};
+use crate::plan::scaling::pool_growth::Growth;
+use crate::plan::scaling::scale::must_probe;
+use crate::plan::trial::Trial;
+use crate::policy::Topology;
 use crate::resources::Tier;
 use crate::state::State;
 use crate::state::pools::Pool;
-use crate::state::runs::Run;
+use crate::state::quota::Quota;
 use crate::state::teams::QueueEntry;
-use crate::time::Millis;
 use serde::{Deserialize, Serialize};
-
-/// The time that a guest that has not started since its move must wait before it moves to free capacity again. That
-/// capacity can be gone when the run arrives, and the run must not move back and forth in every pass.
-const SETTLE_TIME: Millis = Millis::seconds(30);
+use std::collections::BTreeSet;
 
 /// Returns the dedicated pools to which runs of `pool` may move, the cheapest first. Their VMs have at least the
 /// capacity of those of `pool`.
@@ -91,148 +87,266 @@ pub enum MoveObstacle {
     Quota,
 }
 
-/// Moves the run `id` to the first pool in `to` in which it can start, immediately or on new nodes. Returns `true` if
-/// the run was moved.
-pub(crate) fn move_run(
-    input: &PlanInput<'_>,
-    id: RunId,
-    to: &[(PoolId, &Pool)],
-    pools: PoolsView<'_>,
-    growth: &mut Growth<'_>,
-    plan: &mut Plan,
-) -> bool {
-    let Some(run) = input.state.run(id) else { return false };
-    let found = to.iter().find(|to| find_obstacle(input, id, run, **to, pools, growth).is_none());
-    let Some((to, pool)) = found else { return false };
-
-    // Deduct spare nodes even if the run starts on free capacity, because that may include idle nodes.
-    let spare = growth.spare(*to, pool, pools);
-    *spare = spare.saturating_sub(count_nodes(pool, &run.demand()));
-    growth.moved.push((id, *to));
-    let holding = input.state.find_holding(id, pool, run.need, run.members(), None);
-    growth.quota.charge(&input.state.find_subject(id, pool), &[holding], input.moment());
-    plan.commands.push(PlanCommand::Move { run: id, pool: *to });
-    true
+/// The nodes of another pool for which a run moves there.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum MoveTarget {
+    ReadyNodes,
+    AnyNodes,
 }
 
-/// Returns the obstacle that keeps `run` from moving to the pool `to`, or `None` if it can start there.
-pub(super) fn find_obstacle(
-    input: &PlanInput<'_>,
-    id: RunId,
-    run: &Run,
-    (to, pool): (PoolId, &Pool),
-    pools: PoolsView<'_>,
-    growth: &mut Growth<'_>,
-) -> Option<MoveObstacle> {
-    let state = input.state;
-    let demand = run.demand();
-    if run.elements.counts().placed > 0 {
-        return Some(MoveObstacle::PartlyPlaced);
-    }
-    if !state.may_choose_pool(to) {
-        return Some(MoveObstacle::Closed);
-    }
-    if !pool.can_hold(&demand.need) {
-        return Some(MoveObstacle::TooSmall);
-    }
-    if demand.require != 0 && !state.machines().has_pool(to) && !state.matches_vms(to, id) {
-        return Some(MoveObstacle::Labels);
-    }
-    if !state.meets_limits_of(id, to) {
-        return Some(MoveObstacle::Limits);
-    }
-
-    // Only the next pass knows what the decisions so far leave.
-    if growth.unsettled.contains(&to) || growth.is_model_quota_unknown(pool) {
-        return Some(MoveObstacle::Full);
-    }
-
-    // The run can start on idle or new nodes, or else on free capacity. The latter may be booked for it and need no quota.
-    let has_quota = has_quota_in(input, (&demand, id), to, growth);
-    if has_quota && has_spare_nodes(input, (&demand, id), (to, pool), pools, growth) {
-        return None;
-    }
-    if is_settled(input, id, run) && can_start_in(input, to, id, pools, growth) {
-        return None;
-    }
-    Some(if has_quota { MoveObstacle::Full } else { MoveObstacle::Quota })
+/// How a run starts in another pool.
+#[derive(Default)]
+pub(super) struct Arrival {
+    /// The places in the trial, which may be on nodes that are not ready yet.
+    places: Vec<Place>,
+    new_nodes: u64,
 }
 
-/// Returns `true` if the pool `to` may be able to take a run whose demand is at least `min`, and that requires the same
-/// labels as the run `first`.
-pub(super) fn may_take(
-    input: &PlanInput<'_>,
-    (min, first): (&Demand, RunId),
-    (to, pool): (PoolId, &Pool),
-    pools: PoolsView<'_>,
-    growth: &mut Growth<'_>,
-) -> bool {
-    if !input.state.may_choose_pool(to) || !pool.can_hold(&min.need) {
-        return false;
-    }
-    // The other runs may have other users than the first.
-    if input.state.separates_users(to) {
-        return true;
-    }
-    if has_quota_in(input, (min, first), to, growth) {
-        return has_spare_nodes(input, (min, first), (to, pool), pools, growth)
-            || may_start_in(input, to, min, first, pools, growth);
-    }
-
-    // A run needs no quota within its own booking.
-    input.state.list_pool_bookings(to).next().is_some() && may_start_in(input, to, min, first, pools, growth)
+/// The moves of one pass, each of which is tried after the earlier ones.
+pub(super) struct RunMoves<'a> {
+    pub(super) input: &'a PlanInput<'a>,
+    pub(super) index: &'a Index,
+    /// The quota and the growth with which the pass began. They rule moves out before a trial is needed.
+    pub(super) growth: Growth<'a>,
+    /// The runs that the pass has started or moved, or for which it has rented nodes.
+    pub(super) decided: BTreeSet<RunId>,
+    vm_quota: Quota,
+    trial: Option<Trial<'a>>,
+    /// The pools whose nodes the trial has booted, and whose own runs it has started.
+    settled: BTreeSet<PoolId>,
+    has_moved: bool,
 }
 
-/// Returns whether quota would let a run start in a pool, after the starts and moves of this pass.
-fn has_quota_in(
-    input: &PlanInput<'_>,
-    (demand, id): (&Demand, RunId),
-    to: PoolId,
-    growth: &Growth<'_>,
-) -> bool {
-    PoolConstraints::find(input, to, &growth.quota)
-        .is_none_or(|constraints| constraints.count_allowed(id, demand) > 0)
-}
+impl<'a> RunMoves<'a> {
+    pub(super) fn new(
+        input: &'a PlanInput<'a>,
+        index: &'a Index,
+        vm_quota: Quota,
+        plan: &Plan,
+    ) -> RunMoves<'a> {
+        // A run for which others would be stopped may move instead.
+        let mut decided = plan.decided_runs();
+        for (at, command) in plan.commands.iter().enumerate() {
+            if let PlanCommand::Rearrange(decision) = command
+                && let Some(run) = decision.by
+                && plan.is_stop(at)
+                && plan.list_starts().all(|(started, _)| started != run)
+            {
+                decided.remove(&run);
+            }
+        }
 
-/// Returns `true` if `run` has started since its last move, has waited for [`SETTLE_TIME`] since then, or has never
-/// moved.
-pub(super) fn is_settled(input: &PlanInput<'_>, id: RunId, run: &Run) -> bool {
-    let moved = input.state.guests.get(&id).map(|guest| guest.moved);
-    moved.is_none_or(|moved| run.waits_since > moved || moved.after(SETTLE_TIME) <= input.now)
-}
-
-/// Returns `true` if `pool` has enough idle nodes for `demand`, or can request them, beyond those that its own queue
-/// needs.
-fn has_spare_nodes(
-    input: &PlanInput<'_>,
-    (demand, run): (&Demand, RunId),
-    (id, pool): (PoolId, &Pool),
-    pools: PoolsView<'_>,
-    growth: &mut Growth<'_>,
-) -> bool {
-    let state = input.state;
-    // Counting nodes is meaningless if an idle machine may be too small, or have the wrong label or GPU model.
-    let are_alike = !state.machines().has_pool(id)
-        || (!pool.is_unequal() && demand.require == 0 && !state.run_quota().covers(&pool.settings));
-    // Avoid a pool that has failed recently. Long after the failure, let this run probe the pool, which may have no
-    // runs of its own to do so.
-    let is_healthy =
-        !state.has_failed(pool) || state.retry_at(pool).after(agreed::BOOT_RETRY_MAX) <= input.now;
-
-    let mut needed = count_nodes(pool, demand);
-    if mutants::is(Mutant::MoveToFullPool) {
-        needed = 0;
+        let growth = Growth::of(input);
+        let settled = BTreeSet::new();
+        RunMoves { input, index, growth, decided, vm_quota, trial: None, settled, has_moved: false }
     }
-    // New nodes of a pool would be beside the server's data too.
-    let is_for_owners = state.list_unconfined_nodes(id).any(|node| state.is_kept_for_owners(node, run));
-    are_alike
-        && !is_for_owners
-        && is_healthy
-        && needed <= *growth.spare(id, pool, pools)
-        && !are_new_nodes_booked(input, &list_planned(input, id), &Eligibility::new(run, demand))
-}
 
-/// Returns the number of empty nodes of `pool` that `demand` needs to start.
-fn count_nodes(pool: &Pool, demand: &Demand) -> u64 {
-    demand.members.div_ceil(elements_per_node(pool.capacity(), &demand.need)).into()
+    pub(super) fn has_moved(&self) -> bool {
+        self.has_moved
+    }
+
+    /// Returns the trial, in which the runs of `pool` have taken what they can of its present and coming nodes.
+    pub(super) fn prepare_trial(&mut self, pool: PoolId, plan: &Plan) -> &mut Trial<'a> {
+        let RunMoves { input, index, .. } = *self;
+        let trial = self
+            .trial
+            .get_or_insert_with(|| Trial::new(input, index.fork_queues(), plan, &|at| !plan.is_stop(at)));
+        if self.settled.insert(pool) {
+            trial.boot_nodes(pool);
+            trial.settle(pool);
+        }
+        trial
+    }
+
+    /// Adds `commands`, which move the run `id` within or to `pool`, to the plan and to the trial.
+    pub(super) fn commit(&mut self, id: RunId, pool: PoolId, commands: Vec<PlanCommand>, plan: &mut Plan) {
+        let trial = self.prepare_trial(pool, plan);
+        trial.apply(commands.clone());
+        trial.boot_nodes(pool);
+        trial.settle(pool);
+
+        plan.commands.extend(commands);
+        self.decided.insert(id);
+        self.has_moved = true;
+    }
+
+    /// Returns whether all `places` are on nodes that are ready outside the trial too.
+    pub(super) fn are_ready(&self, places: &[Place]) -> bool {
+        places.iter().all(|place| self.input.state.node(place.node).is_some_and(|node| node.is_ready()))
+    }
+
+    /// Moves the run `id` to the first pool in `to` in which it starts on the nodes of `target`. Returns `true` if the run
+    /// was moved.
+    pub(super) fn move_run(
+        &mut self,
+        id: RunId,
+        to: &[(PoolId, &Pool)],
+        target: MoveTarget,
+        plan: &mut Plan,
+    ) -> bool {
+        if self.decided.contains(&id) {
+            return false;
+        }
+
+        for &(to, pool) in to {
+            let Ok(Arrival { mut places, new_nodes }) = self.find_arrival(id, (to, pool), plan) else {
+                continue;
+            };
+            if !self.are_ready(&places) {
+                if target == MoveTarget::ReadyNodes {
+                    continue;
+                }
+                places.clear();
+            }
+
+            // The move, its nodes and its claim are one entry, so nothing can come between them.
+            let mut decision = Plan::default();
+            decision.commands.push(PlanCommand::Move { run: id, pool: to });
+            let requested = self.limit_to_probe(to, pool, new_nodes, plan);
+            if requested > 0 {
+                let vcpu = u64::from(pool.capacity().vcpu) * requested;
+                self.vm_quota.grant(&pool.account(), vcpu, self.input.moment());
+                decision.request_nodes(to, requested);
+            }
+            decision.claim_start(self.input.state, id, to, places);
+
+            self.commit(id, to, decision.commands, plan);
+            return true;
+        }
+        false
+    }
+
+    /// Returns how many of `wanted` nodes the pool may request at once.
+    fn limit_to_probe(&self, id: PoolId, pool: &Pool, wanted: u64, plan: &Plan) -> u64 {
+        if wanted == 0 || !must_probe(self.input.state, id, pool) {
+            return wanted;
+        }
+        u64::from(!self.has_coming_nodes(id, plan))
+    }
+
+    /// Returns whether the pool `id` has requested nodes, in this pass or before, that are not ready yet.
+    fn has_coming_nodes(&self, id: PoolId, plan: &Plan) -> bool {
+        let is_request = |command: &PlanCommand| matches!(command, PlanCommand::RequestNode { pool } | PlanCommand::RequestNodes { pool, .. } if *pool == id);
+        self.index.pool_nodes(id).is_some_and(|nodes| nodes.coming().len() > 0)
+            || plan.commands.iter().any(is_request)
+    }
+
+    /// Returns how the run `id` would start in the pool `to`, or what keeps it from moving there.
+    pub(super) fn find_arrival(
+        &mut self,
+        id: RunId,
+        (to, pool): (PoolId, &Pool),
+        plan: &Plan,
+    ) -> Result<Arrival, MoveObstacle> {
+        let state = self.input.state;
+        let run = state
+            .run(id)
+            .filter(|run| run.elements.counts().placed == 0)
+            .ok_or(MoveObstacle::PartlyPlaced)?;
+        let demand = run.demand();
+        if !state.may_choose_pool(to) {
+            return Err(MoveObstacle::Closed);
+        }
+        if !pool.can_hold(&demand.need) {
+            return Err(MoveObstacle::TooSmall);
+        }
+        if demand.require != 0 && !state.machines().has_pool(to) && !state.matches_vms(to, id) {
+            return Err(MoveObstacle::Labels);
+        }
+        if !state.meets_limits_of(id, to) {
+            return Err(MoveObstacle::Limits);
+        }
+        if mutants::is(Mutant::MoveToFullPool) {
+            return Ok(Arrival::default());
+        }
+
+        let obstacle =
+            if self.has_quota_in(to, id, &demand) { MoveObstacle::Full } else { MoveObstacle::Quota };
+        let on_empty_nodes = demand.members.div_ceil(elements_per_node(pool.capacity(), &demand.need));
+        let max_nodes = self.count_open_nodes(to, pool).min(on_empty_nodes.into());
+        if max_nodes == 0 && !self.may_have_room(to, &demand, plan) {
+            return Err(obstacle);
+        }
+
+        // Rent as few nodes as possible.
+        let trial = self.prepare_trial(to, plan);
+        let mut try_with =
+            |new_nodes| Some(Arrival { places: trial.try_move(id, to, new_nodes)?, new_nodes });
+        if let Some(arrival) = try_with(0) {
+            return Ok(arrival);
+        }
+        if max_nodes == 0 {
+            return Err(obstacle);
+        }
+
+        let mut enough = try_with(max_nodes).ok_or(obstacle)?;
+        let mut too_few = 0;
+        while too_few + 1 < enough.new_nodes {
+            let middle = too_few.midpoint(enough.new_nodes);
+            match try_with(middle) {
+                Some(arrival) => enough = arrival,
+                None => too_few = middle,
+            }
+        }
+        Ok(enough)
+    }
+
+    /// Returns `true` if the pool `to` may be able to take a run whose demand is at least `min`, and that requires the same
+    /// labels as the run `first`.
+    pub(super) fn may_take(
+        &mut self,
+        (min, first): (&Demand, RunId),
+        (to, pool): (PoolId, &Pool),
+        plan: &Plan,
+    ) -> bool {
+        let state = self.input.state;
+        if !state.may_choose_pool(to) || !pool.can_hold(&min.need) {
+            return false;
+        }
+        // The other runs may have other users than the first.
+        if state.separates_users(to) || mutants::is(Mutant::MoveToFullPool) {
+            return true;
+        }
+
+        // A run needs no quota within its own booking.
+        if !self.has_quota_in(to, first, min) && state.list_pool_bookings(to).next().is_none() {
+            return false;
+        }
+        if self.count_open_nodes(to, pool) > 0 {
+            return true;
+        }
+
+        let min = Demand { topology: Topology::Any, ..*min };
+        self.may_have_room(to, &min, plan)
+            && self.prepare_trial(to, plan).place_last(to, first, &min).is_some()
+    }
+
+    /// Returns `false` if the pool `to` is simply full, which is common and needs no trial.
+    fn may_have_room(&self, to: PoolId, demand: &Demand, plan: &Plan) -> bool {
+        let nodes = self.index.pool_nodes(to);
+        let last_host =
+            nodes.and_then(|nodes| nodes.last_host(&demand.need, demand.members.into(), self.input.silent));
+        last_host.is_some() || self.has_coming_nodes(to, plan)
+    }
+
+    fn has_quota_in(&self, to: PoolId, id: RunId, demand: &Demand) -> bool {
+        PoolConstraints::find(self.input, to, &self.growth.quota)
+            .is_none_or(|constraints| constraints.count_allowed(id, demand) > 0)
+    }
+
+    /// Returns how many nodes `pool` may request for runs from other pools.
+    fn count_open_nodes(&mut self, id: PoolId, pool: &Pool) -> u64 {
+        let PlanInput { state, now, .. } = *self.input;
+
+        // Avoid a pool that has failed recently. Long after the failure, let a run probe the pool, which may have no runs of
+        // its own to do so.
+        if state.has_failed(pool) && now < state.retry_at(pool).after(agreed::BOOT_RETRY_MAX) {
+            return 0;
+        }
+
+        let by_quota = self.vm_quota.room(&pool.account(), pool.capacity().vcpu.into(), self.input.moment());
+        let planned = self.trial.as_ref().and_then(|trial| trial.state().pool(id)).unwrap_or(pool);
+        let by_size = pool.settings.max_instances.saturating_sub(planned.nodes);
+        self.growth.nodes(id, pool).min(by_quota).min(by_size.into())
+    }
 }

@@ -3,7 +3,7 @@
 use super::eligibility::Eligibility;
 use super::node_timeline::NodeAmount;
 use super::timeline::ReservationKind;
-use super::timeline::{PoolTimeline, Reservation, predict_end};
+use super::timeline::{PoolTimeline, Reservation, is_ending, predict_end};
 use crate::command::Place;
 use crate::command::PlanCommand;
 use crate::ids::{PoolId, RunId};
@@ -26,15 +26,14 @@ pub(crate) struct LiveClaim<'a> {
     pub(crate) stored: &'a PreemptionClaim,
 }
 
-fn find_waiting_run<'a>(state: &'a State, run: RunId, claim: &PreemptionClaim) -> Option<&'a Run> {
-    let is_open = state.pool(claim.pool).is_some_and(|pool| !pool.deleting);
-    state.run(run).filter(|run| is_open && run.pool == claim.pool && state.may_claim(run))
+fn find_waiting_run(state: &State, id: RunId) -> Option<&Run> {
+    let (claim, run) = state.find_live_claim(id)?;
+    state.pool(claim.pool).is_some_and(|pool| !pool.deleting).then_some(run)
 }
 
 /// Releases the claims of runs that have started elsewhere, or were cancelled, held or moved.
 pub(crate) fn release_unused(input: &PlanInput<'_>, plan: &mut Plan) {
-    let unused =
-        input.state.claims().filter(|(run, claim)| find_waiting_run(input.state, *run, claim).is_none());
+    let unused = input.state.claims().filter(|(run, _)| find_waiting_run(input.state, *run).is_none());
     plan.commands.extend(unused.map(|(run, _)| PlanCommand::ReleaseClaim { run }));
 }
 
@@ -42,7 +41,7 @@ pub(crate) fn release_unused(input: &PlanInput<'_>, plan: &mut Plan) {
 pub(crate) fn list_claims(state: &State, pool: PoolId) -> Vec<LiveClaim<'_>> {
     let mut ranked = BTreeMap::new();
     for (id, claim) in state.claims().filter(|(_, claim)| claim.pool == pool) {
-        if let Some(run) = find_waiting_run(state, id, claim) {
+        if let Some(run) = find_waiting_run(state, id) {
             let rank = (!claim.is_restart, Reverse(find_challenging_band(run)), claim.since, id);
             ranked.insert(rank, LiveClaim { id, run, stored: claim });
         }
@@ -72,18 +71,19 @@ impl LiveClaim<'_> {
                 .extend(self.run.elements.placed().filter_map(|(_, fence)| must_exist(state.attempt(fence))));
         }
 
-        let stopping = attempts.into_iter().filter(|attempt| attempt.stopping.is_some());
+        let stopping = attempts.into_iter().filter(|attempt| is_ending(attempt, now));
         stopping.map(|attempt| predict_end(attempt.until, now)).max()
     }
 }
 
 impl PoolTimeline {
-    /// Reserves the `places` of a claim for the whole `wait` and the run after it, so that what one victim frees is kept
-    /// until the other victims have ended.
+    /// Reserves the `places` and the `future_nodes` of a claim for the whole `wait` and the run after it, so that what is
+    /// free first is kept until the rest is.
     pub(crate) fn reserve_claim(
         &mut self,
         claim: LiveClaim<'_>,
         places: &[Place],
+        future_nodes: usize,
         wait: std::ops::Range<Millis>,
         is_owner: bool,
     ) {
@@ -92,6 +92,6 @@ impl PoolTimeline {
         let amounts =
             places.iter().map(|place| (place.node, NodeAmount::from_need(&claim.run.need, place.devices)));
         let kind = ReservationKind::Claim;
-        self.add(Reservation { run: claim.id, kind, is_owner, from, to, future_nodes: 0 }, amounts.collect());
+        self.add(Reservation { run: claim.id, kind, is_owner, from, to, future_nodes }, amounts.collect());
     }
 }

@@ -239,12 +239,12 @@ impl<'a, 'q> PoolPlacement<'a, 'q> {
         without
     }
 
-    /// Places what fits, and returns the rest. `elastic` has the pool's running elastic runs. `latecomers` may get what
-    /// the queue leaves over afterwards, so the quota of the runs that they could delay is kept too.
+    /// Places what fits, and returns the rest. `elastic` has the pool's running elastic runs. A `latecomer` may get what
+    /// the queue leaves over afterwards, so the quota of the runs that it could delay is kept too.
     pub(crate) fn place(
         mut self,
         elastic: &[RunId],
-        latecomers: &BTreeSet<RunId>,
+        latecomer: Option<RunId>,
         plan: &mut Plan,
     ) -> Unplaced<'q> {
         self.unplaced.excluded.extend(&plan.over_quota);
@@ -273,7 +273,7 @@ impl<'a, 'q> PoolPlacement<'a, 'q> {
 
         self.pin_first_run(plan);
         self.plan_growth(elastic, plan);
-        for &run in latecomers {
+        if let Some(run) = latecomer {
             self.keep_quota_ahead_of(run);
         }
         Unplaced { timeline: self.timeline, ..self.unplaced }

@@ -1,7 +1,8 @@
 //! Finds the earliest start of a run that does not fit now, and reserves resources for it from then on.
 //!
-//! Nodes that do not exist yet are counted only for the members that existing nodes cannot take, since a pool requests
-//! no more than that. An idle node that is not reserved would be released, and be missing when the new nodes are ready.
+//! For a start that is no further away than a boot, nodes that do not exist yet count only for the members that existing
+//! nodes cannot take, since a pool requests no more than that. A later start counts on new nodes in place of idle ones,
+//! which other runs may then use, or the pool release.
 
 use super::eligibility::Eligibility;
 use super::node_map::NodeMap;
@@ -551,7 +552,7 @@ impl<'a> StartSearch<'a> {
         }
 
         let per_new_node = self.count_per_new_node();
-        let future_nodes = (missing.div_ceil(per_new_node) as usize).min(new_nodes);
+        let mut future_nodes = (missing.div_ceil(per_new_node) as usize).min(new_nodes);
         missing = missing.saturating_sub(per_new_node.saturating_mul(future_nodes as u32));
 
         // The remaining members wait for attempts without a known end.
@@ -563,6 +564,16 @@ impl<'a> StartSearch<'a> {
         }
         if missing > 0 {
             return None;
+        }
+
+        let is_distant = at > self.view.input.now.after(self.view.pool.usual_boot_time());
+        if is_distant && self.request.demand.topology != Topology::Required {
+            for (host, count) in hosts.iter().zip(&mut counts) {
+                if future_nodes < new_nodes && *count > 0 && self.view.nodes.is_idle(host.node) {
+                    *count = 0;
+                    future_nodes += 1;
+                }
+            }
         }
 
         let nodes = hosts.iter().map(|host| host.node).zip(counts).filter(|(_, count)| *count > 0);

@@ -6,7 +6,7 @@
 use super::eligibility::Eligibility;
 use super::excluded_nodes::find_excluded_nodes;
 use super::gang;
-use super::timeline::{PoolInPass, PoolTimeline};
+use super::timeline::{PoolInPass, PoolTimeline, is_ending};
 use crate::demand::Demand;
 use crate::ids::{NodeId, RunId, WorkspaceId};
 use crate::index::{DemandBounds, Index, PoolNodes};
@@ -28,6 +28,8 @@ use std::collections::{BTreeMap, BTreeSet};
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct RunningLimit {
     all: u32,
+    /// The number once the attempts that are ending have ended. It is negative if the limit has been lowered.
+    after_stops: i64,
     gang: Option<WaitingGang>,
 }
 
@@ -40,7 +42,35 @@ struct WaitingGang {
     members: u32,
 }
 
+impl WaitingGang {
+    /// Only the gang itself and runs of a higher band may use the elements that are reserved for it.
+    fn binds(&self, state: &State, run: RunId) -> bool {
+        self.run != run && state.find_queue_band(run).is_none_or(|band| band <= self.band.0)
+    }
+}
+
 impl RunningLimit {
+    /// Returns what the attempts and the claims of `workspace` leave of its limit, or `None` if it has no limit.
+    fn measure(input: &PlanInput<'_>, id: WorkspaceId) -> Option<RunningLimit> {
+        let state = input.state;
+        let Some(workspace) = state.workspace_of(id) else { return Some(RunningLimit::default()) };
+        let max = workspace.limits.max_running?;
+
+        let is_here = |run: RunId| state.run(run).is_some_and(|run| run.workspace == id);
+        let ending = state
+            .attempts()
+            .filter(|(_, attempt)| is_ending(attempt, input.now) && is_here(attempt.slot.run));
+        let mut all = workspace.room();
+        let mut after_stops = i64::from(max) - i64::from(workspace.running) + ending.count() as i64;
+
+        for (run, _) in state.claims().filter(|(run, _)| is_here(*run)) {
+            all = all.saturating_sub(state.count_claimed_slots(run));
+            after_stops -=
+                state.find_live_claim(run).map_or(0, |(claim, run)| claim.count_members(run).into());
+        }
+        Some(RunningLimit { all, after_stops, gang: None })
+    }
+
     pub(crate) fn all(&self) -> u32 {
         self.all
     }
@@ -50,20 +80,23 @@ impl RunningLimit {
         self.all.saturating_sub(self.gang.map_or(0, |gang| gang.members))
     }
 
-    /// Returns the number of further elements that `run` may start. Only the gang itself and runs of a higher band may
-    /// use the reserved part.
+    /// Returns the number of further elements that `run` may start.
     pub(crate) fn of(&self, state: &State, run: RunId) -> u32 {
-        let Some(gang) = self.gang.filter(|gang| gang.run != run) else { return self.all };
-        if state.find_queue_band(run).is_some_and(|band| band > gang.band.0) {
-            self.all
-        } else {
-            self.all.saturating_sub(gang.members)
-        }
+        if self.gang.is_some_and(|gang| gang.binds(state, run)) { self.unreserved() } else { self.all }
     }
 
-    /// Subtracts `placed` elements of `run` from the limit, and ends the reservation if `run` is the gang.
+    /// Returns how many further elements must stop before `members` of `run` may start.
+    pub(crate) fn count_missing(&self, state: &State, run: RunId, members: u32) -> u32 {
+        let reserved = self.gang.filter(|gang| gang.binds(state, run)).map_or(0, |gang| gang.members);
+        let missing = i64::from(members) + i64::from(reserved) - self.after_stops;
+        u32::try_from(missing.max(0)).unwrap_or(u32::MAX)
+    }
+
+    /// Subtracts `placed` elements of `run` from the limit, and ends the reservation if `run` is the gang. A claim may
+    /// take slots that attempts have yet to give up.
     pub(crate) fn take(&mut self, run: RunId, placed: u32) {
-        self.all -= placed;
+        self.all = self.all.saturating_sub(placed);
+        self.after_stops -= i64::from(placed);
         if placed > 0 && self.gang.is_some_and(|gang| gang.run == run) {
             self.gang = None;
         }
@@ -85,19 +118,18 @@ impl RunningLimits {
         released: &BTreeSet<NodeId>,
     ) -> &mut RunningLimit {
         self.0.entry(workspace).or_insert_with(|| {
-            let state = input.state;
-            let Some(limits) = state.workspace_of(workspace) else {
-                return RunningLimit { all: 0, gang: None };
+            let Some(mut limit) = RunningLimit::measure(input, workspace) else {
+                return RunningLimit { all: u32::MAX, after_stops: u32::MAX.into(), gang: None };
             };
 
             // A workspace that is at its limit has no spare slots to reserve.
-            let mut gang = None;
-            if let Some(max_running) = limits.limits.max_running
-                && limits.room() > 0
+            if let Some(max_running) =
+                input.state.workspace_of(workspace).and_then(|own| own.limits.max_running)
+                && limit.all > 0
             {
-                gang = find_gang_to_reserve(input, index, growth, workspace, max_running, released);
+                limit.gang = find_gang_to_reserve(input, index, growth, workspace, max_running, released);
             }
-            RunningLimit { all: limits.room(), gang }
+            limit
         })
     }
 }
@@ -155,6 +187,7 @@ fn find_gang_to_reserve(
             if demands.is_item()
                 && let Some(run) = must_exist(state.run(first.run()))
                 && run.gang_at() <= input.now
+                && state.claim(first.run()).is_none()
                 && state.allows_start_after(first.run(), None, &|_| false)
                 && !is_kept_out(PoolInPass { input, id, pool, nodes: index.nodes() }, first.run(), &min)
             {

@@ -127,6 +127,15 @@ pub(crate) fn predict_end(until: Millis, now: Millis) -> Millis {
     if until < now { now.after(now.since(until)) } else { until }
 }
 
+/// The time that a stopped attempt may need after its grace period, for storing its results.
+pub(crate) const STORING_TIME: Millis = Millis::seconds(120);
+
+/// Returns whether `attempt` is stopping and can be counted on to end. One that is long past its grace period may never
+/// do so, and nothing is stopped or kept idle on its account.
+pub(crate) fn is_ending(attempt: &Attempt, now: Millis) -> bool {
+    attempt.stopping.is_some() && now <= attempt.until.after(STORING_TIME)
+}
+
 /// Returns whether `attempt` is an instance of a deployment, which serves until a person retires it. Nothing is kept idle
 /// for a run that waits for its end.
 pub(crate) fn is_endless(state: &State, attempt: &Attempt) -> bool {

@@ -89,11 +89,17 @@ pub(crate) struct Unplaced<'a> {
     pub(crate) excluded: BTreeSet<NodeId>,
     /// The number of further elements that the workspace may run. Some may be reserved for a gang.
     pub(crate) limit: RunningLimit,
+    /// The first gang whose claim has ended because the provider could supply only some of its nodes.
+    pub(crate) undersupplied: Option<RunId>,
+    /// The first run whose reservation begins later than new nodes could be ready, so that no idle node is kept for it.
+    pub(crate) distant: Option<RunId>,
     /// The elastic run that has just saved a checkpoint, and for which enough is free to grow.
     pub(crate) growing: Option<RunId>,
-    /// How many nodes, including those that are booting, elastic runs could use above their present size or their minimum,
-    /// and gangs in addition to their victims' places. These nodes come only from free quota.
+    /// How many nodes, including those that are booting, elastic runs could use above their present size or their minimum.
+    /// These nodes come only from free quota.
     pub(crate) elastic_nodes: u64,
+    /// How many such nodes a run needs in addition to its victims' places.
+    pub(crate) nodes_for_stops: u64,
 }
 
 impl<'a> Unplaced<'a> {

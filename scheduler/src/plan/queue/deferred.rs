@@ -2,9 +2,8 @@
 
 use crate::command::PlanCommand;
 use crate::plan::pass::{Plan, PlanInput};
-use crate::plan::scaling::pool_growth::Growth;
 
-pub(crate) fn begin_due_runs(input: &PlanInput<'_>, growth: &mut Growth<'_>, plan: &mut Plan) {
+pub(crate) fn begin_due_runs(input: &PlanInput<'_>, plan: &mut Plan) {
     let mut runs = Vec::new();
     for (begin, run) in input.state.list_deferred_runs().take(input.limits.placements_per_pass) {
         if begin > input.wall {
@@ -12,7 +11,6 @@ pub(crate) fn begin_due_runs(input: &PlanInput<'_>, growth: &mut Growth<'_>, pla
             break;
         }
         runs.push(run);
-        growth.unsettled.extend(input.state.run(run).map(|run| run.pool));
     }
     if !runs.is_empty() {
         plan.commands.push(PlanCommand::Begin { runs });

@@ -11,7 +11,6 @@ use super::fair_share_drain::{self, FairShareDrain, QuotaGroup};
 use super::fair_share_order::FairShareOrder;
 use super::projected_quota::ProjectedQuota;
 use super::reclaim::QuotaReclaim;
-use crate::command::PlanCommand;
 use crate::ids::PoolId;
 use crate::index::Index;
 use crate::mutants::{self, Mutant};
@@ -21,14 +20,20 @@ use crate::state::quota::{Account, Now, Quota};
 use std::collections::{BTreeMap, BTreeSet};
 use taken_nodes::NodesTakenInPass;
 
-/// Requests the nodes that quota allows, and makes more quota available for the others.
-pub(crate) fn grant(input: &PlanInput<'_>, index: &Index, mut requests: Vec<NodeRequest>, plan: &mut Plan) {
+/// Requests the nodes that quota allows, and makes more quota available for the others. Returns the quota that is
+/// left.
+pub(crate) fn grant(
+    input: &PlanInput<'_>,
+    index: &Index,
+    mut requests: Vec<NodeRequest>,
+    plan: &mut Plan,
+) -> Quota {
     requests.retain(|request| request.nodes > 0);
     if mutants::is(Mutant::IgnoreQuota) {
         for request in &requests {
-            request_nodes(plan, request, request.nodes);
+            request_nodes(input, request, request.nodes, plan);
         }
-        return;
+        return input.state.quota().clone();
     }
 
     let now = input.moment();
@@ -69,6 +74,7 @@ pub(crate) fn grant(input: &PlanInput<'_>, index: &Index, mut requests: Vec<Node
     }
 
     grants.cancel_drains(plan);
+    grants.quota
 }
 
 struct QuotaGrants<'a> {
@@ -94,7 +100,7 @@ impl QuotaGrants<'_> {
     fn grant_at_once(&mut self, single: &mut NodeRequest, plan: &mut Plan) {
         let headroom = self.quota.room(&single.account, single.vcpu, self.now).min(single.nodes);
         let granted = headroom - headroom % single.batch;
-        request_nodes(plan, single, granted);
+        request_nodes(self.input, single, granted, plan);
         self.quota.grant(&single.account, single.vcpu * granted, self.now);
         single.nodes -= granted;
         single.has += single.vcpu * granted;
@@ -110,7 +116,7 @@ impl QuotaGrants<'_> {
 
         let is_free = self.quota.room(&request.account, request.vcpu, self.now) >= request.batch;
         if is_free {
-            request_nodes(plan, request, request.batch);
+            request_nodes(self.input, request, request.batch, plan);
         } else if self.will_have_quota(request, plan) {
             plan.holds.insert(request.pool);
             self.reserved_for.insert(request.account.clone());
@@ -169,7 +175,7 @@ impl QuotaGrants<'_> {
     }
 
     /// Cancels fair-share drains that are not needed any more.
-    fn cancel_drains(self, plan: &mut Plan) {
+    fn cancel_drains(&mut self, plan: &mut Plan) {
         let input = self.input;
         let index = self.index;
         let gives_way = |node| input.state.node(node).is_some_and(|node| node.gives_way());
@@ -177,17 +183,22 @@ impl QuotaGrants<'_> {
         let is_known = plan.unfinished.is_empty() && input.drain == DrainMode::No;
         if is_known && (self.projected.is_some() || index.leaving_nodes().any(gives_way)) {
             let projected =
-                self.projected.unwrap_or_else(|| ProjectedQuota::of(input, index, &self.quota, plan));
+                self.projected.take().unwrap_or_else(|| ProjectedQuota::of(input, index, &self.quota, plan));
             fair_share_drain::cancel_unneeded_drains(input, projected, plan);
         }
     }
 }
 
-fn request_nodes(plan: &mut Plan, request: &NodeRequest, nodes: u64) {
+fn request_nodes(input: &PlanInput<'_>, request: &NodeRequest, nodes: u64, plan: &mut Plan) {
     assert!(nodes.is_multiple_of(request.batch), "nodes are requested in whole batches");
-    let pool = request.pool;
-    plan.commands.extend((0..nodes / request.batch).map(|_| match request.batch {
-        1 => PlanCommand::RequestNode { pool },
-        batch => PlanCommand::RequestNodes { pool, count: batch as u32 },
-    }));
+    let first = plan.commands.len();
+    for _ in 0..nodes / request.batch {
+        plan.request_nodes(request.pool, request.batch);
+        if let Some(gang) = request.gang {
+            plan.claim_start(input.state, gang, request.pool, Vec::new());
+        }
+    }
+    if request.is_for_stops {
+        plan.mark_stops(request.pool, first);
+    }
 }

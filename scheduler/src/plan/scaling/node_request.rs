@@ -1,6 +1,6 @@
 //! Defines `NodeRequest`, a pool's request for more nodes.
 
-use crate::ids::PoolId;
+use crate::ids::{PoolId, RunId};
 use crate::state::quota::Account;
 
 #[derive(Clone, Debug)]
@@ -18,6 +18,12 @@ pub(crate) struct NodeRequest {
     pub(crate) has: u64,
     /// Whether other accounts may lose nodes for this request.
     pub(crate) may_take: bool,
+    /// How many of the nodes only waiting single runs need, and not the pool's minimum.
+    pub(crate) for_singles: u64,
+    /// The gang that a trial has started on the batch, and that claims it.
+    pub(crate) gang: Option<RunId>,
+    /// Whether the nodes help only together with runs that are stopped once they are ready.
+    pub(crate) is_for_stops: bool,
 }
 
 impl NodeRequest {

@@ -7,8 +7,7 @@ use super::rights::{Challenger, Conceded, Concession};
 use super::solve::StopRefusal;
 use super::victims::{NODES_CONSIDERED, StopUnit};
 use crate::command::{Place, Rearrangement, StopRule};
-use crate::ids::{Fence, NodeId, RunId};
-use crate::plan::assertions::must_exist;
+use crate::ids::{NodeId, RunId};
 use crate::plan::pass::Plan;
 use crate::plan::placement::eligibility::Eligibility;
 use crate::plan::placement::gang;
@@ -18,7 +17,6 @@ use crate::plan::scaling::node_count::elements_per_node;
 use crate::plan::scenario::PoolScenario;
 use crate::policy::Topology;
 use crate::state::run_quota::Holding;
-use crate::state::runs::Attempt;
 
 /// Where a challenger tries to start.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -165,32 +163,13 @@ impl StopStage<'_> {
 
     /// Returns how many elements must end before the workspace may run `members` more of `challenger`.
     fn count_missing_slots(&self, challenger: &Challenger<'_>, members: u32) -> Result<usize, StopRefusal> {
-        let state = self.view.input.state;
-        let missing = members.saturating_sub(self.unplaced.limit.of(state, challenger.id));
-        if missing == 0 {
-            return Ok(0);
-        }
+        let missing = self.unplaced.limit.count_missing(self.view.input.state, challenger.id, members);
 
-        // Borrowed members give up their slots, and so do the borrowers of an owner's GPUs. A stop that is under way may
-        // already free enough.
-        let mut elastic = self.elastic.iter().filter_map(|id| must_exist(state.run(*id)));
-        if (self.elastic.is_empty() && !challenger.is_owner) || elastic.any(|run| state.is_resizing(run)) {
+        // Only borrowed members give up their slots, and the borrowers of an owner's GPUs.
+        if missing > 0 && self.elastic.is_empty() && !challenger.is_owner {
             return Err(StopRefusal::RunningLimit);
         }
-
-        let is_stopping_here = |(_, attempt): (Fence, &Attempt)| {
-            attempt.stopping.is_some()
-                && state.run(attempt.slot.run).is_some_and(|run| run.workspace == challenger.run.workspace)
-        };
-        if challenger.is_owner && state.attempts().any(is_stopping_here) {
-            return Err(StopRefusal::RunningLimit);
-        }
-
-        // The limit may have been lowered below the number of running elements.
-        let workspace = state.workspace_of(self.view.pool.workspace);
-        let excess = workspace
-            .and_then(|workspace| Some(workspace.running.saturating_sub(workspace.limits.max_running?)));
-        Ok((missing + excess.ok_or(StopRefusal::RunningLimit)?) as usize)
+        Ok(missing as usize)
     }
 
     /// Returns the number of new nodes that `challenger` needs in addition to stops, or `None` if new nodes do not help it.

@@ -7,10 +7,8 @@ use crate::command::{Place, PlanCommand, PlannedStop, Rearrangement, StopRule};
 use crate::demand::Demand;
 use crate::ids::{NodeId, RunId};
 use crate::mutants::{self, Mutant};
-use crate::plan::assertions::must_exist;
 use crate::plan::pass::Plan;
 use crate::plan::placement::eligibility::Eligibility;
-use crate::plan::placement::timeline::PoolInPass;
 use crate::plan::placement::timeline::ReservationKind;
 use crate::plan::scenario::PoolScenario;
 use crate::sorting::CompactSort;
@@ -66,30 +64,6 @@ impl RestartingUnit<'_> {
 
 pub(super) fn sum_costs(concessions: &[&Concession<'_>]) -> StopCost {
     concessions.iter().fold(StopCost::default(), |sum, concession| sum.plus(concession.cost))
-}
-
-/// Returns whether each of the `restarts`, which `scenario` has started, also has its quota as the last of them. Their order
-/// is that in which the units stop, and a restart within a booking needs no quota but uses it up.
-fn have_quota_in_any_order(scenario: &PoolScenario<'_>, restarts: &[(RunId, Vec<Place>)]) -> bool {
-    let PoolInPass { input, pool, .. } = scenario.view;
-    let state = input.state;
-    if restarts.len() < 2 || scenario.quota.is_empty() {
-        return true;
-    }
-
-    restarts.iter().all(|(id, places)| {
-        let Some(run) = must_exist(state.run(*id)) else { return false };
-        let is_booked = |place: &Place| state.is_within_booking(*id, place.node, place.devices, input.wall);
-        let mut others = scenario.clone();
-        let holdings = state.list_holdings_at(*id, pool, run.need, places);
-        others.quota.refund(&state.find_subject(*id, pool), &holdings, input.moment());
-
-        let mut who = Eligibility::new(*id, &run.demand());
-        if places.iter().all(is_booked) {
-            who = who.keep_to_bookings(state);
-        }
-        others.has_quota_at(&who, &run.demand(), places)
-    })
 }
 
 impl PoolScenario<'_> {
@@ -159,8 +133,8 @@ impl<'a> StopProblem<'a> {
             restarts.push((unit.id, new_places));
         }
 
-        // The claims of restarts are served first. The order matters, since an owner needs no lent quota but uses it up.
-        if !scenario.fits_at(id, &demand, &places) || !have_quota_in_any_order(&scenario, &restarts) {
+        // The restarts are paid for first. The order matters, since an owner needs no lent quota but uses it up.
+        if !scenario.fits_at(id, &demand, &places) {
             return None;
         }
         Some(StopDecision { concessions, places, restarts })

@@ -1,6 +1,7 @@
 //! Applies the creation and removal of claims and pins.
 
 use super::{ApplyContext, IndexUpdate, State};
+use crate::command::Place;
 use crate::ids::{NodeId, PoolId, RunId};
 use crate::state::claims::PreemptionClaim;
 use crate::state::migration;
@@ -18,29 +19,65 @@ impl State {
         if !self.has_reached(migration::CLAIMS) || !nodes.iter().all(|(node, _)| is_usable(*node)) {
             return None;
         }
-        let claim = PreemptionClaim {
-            pool,
-            since: self.now,
-            nodes: nodes.to_vec(),
-            places: Vec::new(),
-            is_restart: false,
-        };
+        let claim =
+            PreemptionClaim { nodes: nodes.to_vec(), ..PreemptionClaim::new(pool, self.now, Vec::new()) };
         self.claims.insert(id, claim);
         context.touch(IndexUpdate::Pool(pool));
         Some(())
     }
 
+    /// Stores the claim of a run that has moved to `pool`, or that waits for new nodes there.
+    pub(super) fn claim_start(
+        &mut self,
+        id: RunId,
+        pool: PoolId,
+        places: &[Place],
+        context: &mut ApplyContext<'_>,
+    ) -> Option<()> {
+        let is_waiting = self.run(id).is_some_and(|run| run.pool == pool && run.startable() > 0);
+        let is_valid = is_waiting && self.find_live_claim(id).is_none() && self.has_ready_nodes(id, places);
+        if !self.has_reached(migration::PREPAID_CLAIMS) || !is_valid {
+            return None;
+        }
+
+        self.claims.insert(id, PreemptionClaim::new(pool, self.now, places.to_vec()));
+        context.touch(IndexUpdate::Pool(pool));
+        Some(())
+    }
+
+    /// Returns whether all `places` are on ready nodes of the pool of the run `id`.
+    pub(super) fn has_ready_nodes(&self, id: RunId, places: &[Place]) -> bool {
+        let pool = self.run(id).map(|run| run.pool);
+        places
+            .iter()
+            .all(|place| self.node(place.node).is_some_and(|node| Some(node.pool) == pool && node.is_ready()))
+    }
+
+    /// Tells the claims that wait for new nodes of `pool` that the provider has refused one.
+    pub(super) fn refuse_claims(&mut self, pool: PoolId) {
+        let waiting = self.claims().filter(|(_, claim)| claim.pool == pool && claim.awaits_nodes());
+        for id in Vec::from_iter(waiting.map(|(id, _)| id)) {
+            if let Some(claim) = self.claims.get_mut(&id) {
+                claim.is_refused = true;
+            }
+        }
+    }
+
     /// Removes the claim of `run`, which can no longer be met. Does nothing if the claim has been met in the meantime,
     /// and so is already gone.
     pub(super) fn release_claim(&mut self, run: RunId, context: &mut ApplyContext<'_>) {
-        if let Some(claim) = self.claims.remove(&run) {
-            context.touch(IndexUpdate::Pool(claim.pool));
+        let Some(claim) = self.claims.remove(&run) else { return };
+        context.touch(IndexUpdate::Pool(claim.pool));
+
+        // Runs of other pools may wait for its quota or its slots.
+        if let Some(pool) = self.pool(claim.pool) {
+            context.touch(IndexUpdate::Workspace(pool.workspace));
         }
     }
 
     /// Removes the claim of a run that starts on one of its claimed nodes.
     pub(super) fn redeem_claim(&mut self, run: RunId, on: NodeId) {
-        if self.claim(run).is_some_and(|claim| claim.nodes.iter().any(|(node, _)| *node == on)) {
+        if self.claim(run).is_some_and(|claim| claim.covers(on)) {
             self.claims.remove(&run);
         }
     }

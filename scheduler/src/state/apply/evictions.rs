@@ -259,6 +259,11 @@ impl State {
         let coming = node.is_coming();
         let region = pool.settings.region.clone();
         let tier = pool.settings.tier;
+        let family = pool.settings.size.family.clone();
+        if coming && scarce != Scarcity::Throttled {
+            self.refuse_claims(node.pool);
+        }
+
         let source = match scarce {
             // A stock-out makes only this pool back off. It is no failed boot, even if the cloud had accepted the request.
             Scarcity::Stock if coming && self.has_reached(migration::LATE_SHORTAGES) => {
@@ -266,7 +271,7 @@ impl State {
             }
             Scarcity::Stock if coming => return self.on_node_failed(id, reason, context),
             Scarcity::Stock => return,
-            Scarcity::Family => Source::Family { region, family: pool.settings.size.family.clone(), tier },
+            Scarcity::Family => Source::Family { region, family, tier },
             Scarcity::Throttled => Source::Provider { region },
             Scarcity::Tier => Source::Tier { region, tier },
             Scarcity::Region => Source::Region { region },

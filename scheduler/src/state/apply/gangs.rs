@@ -37,10 +37,11 @@ impl State {
             return None;
         }
         let exceeds_limit = (self.workspaces.get(&run.workspace)?.room() as usize) < count;
-        if (exceeds_limit && !mutants::is(Mutant::CrowdWorkspace)) || !self.placements_fit(id, places) {
-            return None;
-        }
-        if !self.has_quota_for(id, places) {
+        let is_within_limits = || {
+            (!exceeds_limit || mutants::is(Mutant::CrowdWorkspace))
+                && self.has_quota_in(&self.run_quota, id, places)
+        };
+        if !self.placements_fit(id, places) || !(self.is_prepaid(id, places) || is_within_limits()) {
             return None;
         }
         // The provider may have reported a node's domain since this was planned.

@@ -7,12 +7,14 @@ use crate::event::{NodeChange, What, requeue_reason};
 use crate::gpus::Gpus;
 use crate::ids::{Fence, NodeId, PoolId, RunId, Slot};
 use crate::isolation::Isolation;
+use crate::limits::agreed;
 use crate::message::{Assignment, Rendezvous, StopCause, ToWorker};
 use crate::mutants::{self, Mutant};
 use crate::resources::Resources;
 use crate::state::elements::ElementState;
 use crate::state::migration;
 use crate::state::nodes::{Node, NodePhase};
+use crate::state::run_quota::RunQuotas;
 use crate::state::runs::{Attempt, Run};
 use crate::time::Millis;
 
@@ -29,6 +31,9 @@ impl State {
             PlanCommand::RequestNodes { pool, count } => self.request_nodes(*pool, *count, context).is_some(),
             PlanCommand::Preempt { run, victims } => self.preempt(*run, victims, context).is_some(),
             PlanCommand::Claim { run, nodes } => self.add_claim(*run, nodes, context).is_some(),
+            PlanCommand::ClaimStart { run, pool, places } => {
+                self.claim_start(*run, *pool, places, context).is_some()
+            }
             PlanCommand::ReleaseClaim { run } => {
                 self.release_claim(*run, context);
                 true
@@ -74,10 +79,14 @@ impl State {
         let Some(ElementState::Waiting(_)) = run.elements.state(slot.element) else {
             return None;
         };
-        if run.startable() == 0 || self.workspaces.get(&run.workspace)?.room() == 0 {
+        if run.startable() == 0 {
             return None;
         }
-        if !self.has_quota_for(slot.run, &[place]) {
+        let is_within_limits = || {
+            self.workspaces.get(&run.workspace).is_some_and(|workspace| workspace.room() > 0)
+                && self.has_quota_in(&self.run_quota, slot.run, &[place])
+        };
+        if !self.is_prepaid(slot.run, &[place]) && !is_within_limits() {
             return None;
         }
         self.capacity_after(slot.run, &place, None)?;
@@ -86,20 +95,20 @@ impl State {
         Some(())
     }
 
-    /// Returns whether run quotas allow the run `id` to start in `places`. A start within the run's own booking needs
-    /// no quota, unless the booking is personal.
-    pub(super) fn has_quota_for(&self, id: RunId, places: &[Place]) -> bool {
+    /// Returns whether the ledger `quota` allows the run `id` to start in `places`. A start within the run's own booking
+    /// needs no quota, unless the booking is personal.
+    pub(crate) fn has_quota_in(&self, quota: &RunQuotas, id: RunId, places: &[Place]) -> bool {
         let skips_check = mutants::is(Mutant::SkipRunQuotaCheck) || mutants::is(Mutant::IgnoreRunQuota);
         let is_booked = |place: &Place| {
             self.is_within_booking(id, place.node, place.devices, self.wall)
                 && !self.has_personal_booking(id, self.wall)
         };
-        if self.run_quota.is_empty() || skips_check || places.iter().all(is_booked) {
+        if quota.is_empty() || skips_check || places.iter().all(is_booked) {
             return true;
         }
         self.run(id).and_then(|run| Some((run, self.pool(run.pool)?))).is_none_or(|(run, pool)| {
             let holdings = self.list_holdings_at(id, pool, run.need, places);
-            self.run_quota.list_obstacles(&self.find_subject(id, pool), &holdings, self.moment()).is_empty()
+            quota.list_obstacles(&self.find_subject(id, pool), &holdings, self.moment()).is_empty()
         })
     }
 
@@ -345,8 +354,13 @@ impl State {
             let pool = self.pools.get(&node.pool);
             let cost_micros = pool.map_or(0, |pool| pool.settings.size.cost_micros(1, idle));
             context.event(What::Incomplete { run, node: id, idle_ms: idle.0, cost_micros });
+            let max_pause = if self.has_reached(migration::LONG_GANG_PAUSES) {
+                agreed::GANG_RETRY_MAX
+            } else {
+                migration::FORMER_GANG_RETRY_MAX
+            };
             if let Some(run) = self.runs.get_mut(run) {
-                run.delay_gang(self.now);
+                run.delay_gang(self.now, max_pause);
             }
         }
         self.set_phase(id, NodePhase::Leaving, context);

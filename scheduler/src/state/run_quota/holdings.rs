@@ -349,10 +349,10 @@ impl State {
 
     /// Returns what a planner's ledger is charged in advance for the claim of the run `id`.
     pub(crate) fn find_claim_charge(&self, id: RunId) -> Option<(QuotaSubject<'_>, Vec<Holding<'_>>)> {
-        let claim = self.claim(id)?;
-        let run = self.run(id).filter(|run| run.pool == claim.pool && self.may_claim(run))?;
+        let (claim, run) = self.find_live_claim(id)?;
         let pool = self.pool(claim.pool)?;
         let holdings = match claim.places.as_slice() {
+            [] if claim.awaits_nodes() => vec![self.find_holding(id, pool, run.need, run.members(), None)],
             [] => self.list_holdings(id, pool, run.need, &claim.nodes),
             places => self.list_holdings_at(id, pool, run.need, places),
         };

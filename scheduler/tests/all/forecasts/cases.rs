@@ -456,7 +456,7 @@ pub(super) const CASES: &[WaitCase] = &[
         &["its 3 instances must start together", "so one is missing", "with 2 instances"],
         &[],
         |cloud| {
-            cloud.pool(fast("main", 3));
+            cloud.pool(fast("main", 3).with_min_instances(3));
             cloud.submit(expecting(60, whole("busy")), 60);
             cloud.submit(gang(3, Topology::Any, "mine"), LONG);
             cloud.seconds(5);

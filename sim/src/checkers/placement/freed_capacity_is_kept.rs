@@ -153,7 +153,9 @@ impl PreemptionPromise {
             return Some(format!("it no longer fits after the starts {:?}", started.collect::<Vec<_>>()));
         }
         let have_ended = self.victims.iter().all(|victim| at.before.attempt(*victim).is_none())
-            && !is_claimed_gpu_held(at.before, id);
+            && !is_claimed_gpu_held(at.before, id)
+            // A gang restarts only once all its members have ended.
+            && at.before.run(id).is_some_and(|run| runs::startable(run) > 0);
         if !have_ended || is_budget_spent(at) || !self.fits(at.before, silent, false) {
             self.fits_since = None;
             return None;

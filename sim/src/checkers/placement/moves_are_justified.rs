@@ -126,7 +126,7 @@ fn find_fault(at: &AppliedEntry<'_>, id: RunId, to: PoolId) -> Option<&'static s
     let has_quota = |pool| !NaiveRunQuota::for_pass(at.after, at.after.moment()).forbids(at.after, id, pool);
     let has_room = fits(at.after, id, run.pool, silent, count_new_nodes(before, run.pool, now))
         && at.after.pool(run.pool).is_some_and(has_quota);
-    let new_nodes = requestable_nodes(before, to, now).max(requestable_nodes(at.after, to, now));
+    let new_nodes = count_new_nodes(before, to, now).max(count_new_nodes(at.after, to, now));
     let starts_at_home = before.home_pool(id) == Some(to) && fits(before, id, to, silent, 0);
     // A start within a booking needs no quota, unless the booking is a personal one.
     let is_holder = list_upcoming(before, at.after.wall(), at.commands)

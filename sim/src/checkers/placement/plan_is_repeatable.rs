@@ -71,6 +71,7 @@ fn due(command: &PlanCommand) -> DecisionDeadline {
         | PlanCommand::ReleaseNode { .. } => DecisionDeadline::Now,
         PlanCommand::Preempt { .. }
         | PlanCommand::Claim { .. }
+        | PlanCommand::ClaimStart { .. }
         | PlanCommand::ReleaseClaim { .. }
         | PlanCommand::ReclaimNode { .. }
         | PlanCommand::GiveWay { .. }
@@ -126,8 +127,14 @@ impl Checker for PlanIsRepeatable {
         let is_request = |plan: &PlanCommand| {
             matches!(plan, PlanCommand::RequestNode { .. } | PlanCommand::RequestNodes { .. })
         };
+        // The nodes for a run that moves are due with that move.
+        let is_for_move = |plan: &PlanCommand| {
+            let moves_there = |other: &PlanCommand| matches!(other, PlanCommand::Move { pool, .. } if Some(*pool) == find_pool(plan, state));
+            decided.iter().chain(&fresh.commands).any(moves_there)
+        };
         let is_due = |plan: &PlanCommand| {
-            due(plan) == DecisionDeadline::Now && !(is_request(plan) && is_quota_contested(state, &fresh))
+            let may_be_late = is_request(plan) && (is_quota_contested(state, &fresh) || is_for_move(plan));
+            due(plan) == DecisionDeadline::Now && !may_be_late
         };
         let all = |commands: &[PlanCommand]| {
             let mut by_pool: BTreeMap<Option<PoolId>, Vec<PlanCommand>> = BTreeMap::new();

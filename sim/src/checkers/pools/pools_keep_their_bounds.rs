@@ -169,6 +169,15 @@ fn count_members_at_limit(state: &State, id: PoolId, pool: &Pool, now: Now) -> u
     limited.map(|(_, run)| NaiveDemand::of(run).members).max().unwrap_or(0)
 }
 
+/// Counts the members of the runs that `commands` move to `pool`, which requests their nodes in the same entry.
+fn count_arrivals(commands: &[Command], state: &State, pool: PoolId) -> u64 {
+    let moved = commands.iter().filter_map(|command| match command {
+        Command::Plan(PlanCommand::Move { run, pool: to }) if *to == pool => state.run(*run),
+        _ => None,
+    });
+    moved.map(|run| u64::from(NaiveDemand::of(run).members)).sum()
+}
+
 /// Describes the wrong requests and releases of nodes in `commands`, assuming that the leader is not draining the
 /// cluster.
 fn judge(commands: &[Command], state: &State, context: &PassContext<'_>, wall: WallMicros) -> Vec<String> {
@@ -212,13 +221,18 @@ fn judge(commands: &[Command], state: &State, context: &PassContext<'_>, wall: W
             let Some(entry) = state.node(node) else { continue };
             let is_shed =
                 reason == ReleaseReason::PoolShrunk && entry.is_idle() && over_quota(state).contains(&node);
-            if let Some(why) = release(entry, reason, &pool_state).filter(|_| !is_shed) {
+            // A gang that the provider supplies only in part gives its nodes back at once.
+            let is_given_back = matches!(reason, ReleaseReason::Incomplete { run } if state.claim(run).is_some_and(|claim| claim.is_refused))
+                && (entry.is_idle() || entry.is_coming())
+                && pool_state.serving > min;
+            if let Some(why) = release(entry, reason, &pool_state).filter(|_| !is_shed && !is_given_back) {
                 broken.push(format!("{node} of {id} is released as {reason:?}, but {why}"));
             }
             pool_state.serving -= u32::from(serves(entry));
         }
         let missing = u64::from(min.saturating_sub(pool_state.serving)).max(left);
-        let missing = missing + u64::from(count_missing_members(state, id));
+        let missing =
+            missing + u64::from(count_missing_members(state, id)) + count_arrivals(commands, state, id);
         let is_unneeded = || {
             let at_limit = count_members_at_limit(state, id, pool, Now { time: now, wall });
             u64::from(requests) > missing + u64::from(at_limit)

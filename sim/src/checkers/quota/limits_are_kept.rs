@@ -9,7 +9,22 @@ use tidegate_scheduler::State;
 use tidegate_scheduler::event::What;
 use tidegate_scheduler::ids::{PoolId, RunId, WorkspaceId};
 
-pub(crate) struct LimitsAreKept;
+#[derive(Default)]
+pub(crate) struct LimitsAreKept {
+    /// The runs whose claim is no younger than the last change of their workspace's limit.
+    outdated_claims: BTreeSet<RunId>,
+}
+
+impl LimitsAreKept {
+    fn note_lowered_limits(&mut self, at: &AppliedEntry<'_>) {
+        for (id, _) in at.before.claims().chain(at.after.claims()) {
+            let find_limit = |state: &State| state.workspace_of(state.run(id)?.workspace)?.limits.max_running;
+            if find_limit(at.before) != find_limit(at.after) {
+                self.outdated_claims.insert(id);
+            }
+        }
+    }
+}
 
 /// Checks the runs that started elements in an entry. An entry applies requests of clients before starts, so
 /// the limits after the entry are those that held for the starts.
@@ -91,7 +106,12 @@ impl Checker for LimitsAreKept {
             What::Started { slot, .. } => Some(slot.run),
             _ => None,
         });
-        let mut broken = judge(&started.collect(), at.after, coverage);
+        // A claim has got its slots under the limit of its time, which may since have been lowered.
+        self.note_lowered_limits(at);
+        let is_exempt =
+            |id: &RunId| runs::has_paid_claim(at.before, *id) && self.outdated_claims.contains(id);
+        let mut broken = judge(&started.filter(|id| !is_exempt(id)).collect(), at.after, coverage);
+        self.outdated_claims.retain(|id| at.after.claim(*id).is_some());
         if at.changes.events.iter().any(|event| matches!(event.what, What::Promoted { .. })) {
             coverage.mark(Mark::RunPromoted);
         }

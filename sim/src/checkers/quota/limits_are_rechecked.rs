@@ -11,7 +11,8 @@ use tidegate_scheduler::ids::{RunId, WorkspaceId};
 
 pub(crate) struct LimitsAreRechecked;
 
-/// Returns the number of elements that `plan` starts in each workspace.
+/// Returns the number of elements that `plan` starts in each workspace. It leaves out those in which a run starts on
+/// a claim, which has its slots already.
 fn starts(state: &State, plan: &[Command]) -> BTreeMap<WorkspaceId, u32> {
     let started = |command: &Command| -> Option<(RunId, u32)> {
         match command {
@@ -25,6 +26,9 @@ fn starts(state: &State, plan: &[Command]) -> BTreeMap<WorkspaceId, u32> {
         if let Some(run) = state.run(run) {
             *starts.entry(run.workspace).or_default() += elements;
         }
+    }
+    for (id, _) in plan.iter().filter_map(started).filter(|(id, _)| runs::has_paid_claim(state, *id)) {
+        starts.retain(|workspace, _| state.run(id).is_none_or(|run| run.workspace != *workspace));
     }
     starts
 }

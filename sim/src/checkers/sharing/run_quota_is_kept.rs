@@ -1,5 +1,6 @@
 //! Checks that no start exceeds a limit, a budget, or what other teams lend. The usage is counted from the attempts of
-//! the committed state, so the check holds whichever leader planned them.
+//! the committed state, so the check holds whichever leader planned them. A claim is judged when it is made, and not again
+//! at its start.
 //!
 //! A limit may also be lowered between a plan and its entry. That is rare, so plans are applied once more after such a
 //! change.
@@ -8,7 +9,10 @@ use super::list_planned_starts;
 use crate::checkers::placement::steady_pool::{StartStep, list_starts};
 use crate::checkers::{AppliedEntry, Checker};
 use crate::coverage::{Coverage, Mark};
+use crate::naive::bookings::list_upcoming;
 use crate::naive::run_quota::{NaiveMeter, NaiveRunQuota, group_attempts, list_parts};
+use crate::naive::runs::has_paid_claim;
+use std::collections::BTreeSet;
 use tidegate_scheduler::State;
 use tidegate_scheduler::command::{ClientCommand, Command, Entry};
 use tidegate_scheduler::ids::RunId;
@@ -36,6 +40,7 @@ fn find_excess(at: &AppliedEntry<'_>, starts: &[StartStep], coverage: &mut Cover
     let mut quota = NaiveRunQuota::of(state, at.after.moment()).with_lending();
     // A team withholds nothing from lending on top of its claim, because the stopping runs free the claimed quota.
     let mut with_claims = NaiveRunQuota::for_pass(state, at.after.moment());
+    let mut redeemed = BTreeSet::new();
     for StartStep { run: id, places, is_borrowed } in starts {
         let run = state.run(*id)?;
         let pool = state.pool(run.pool)?;
@@ -53,8 +58,10 @@ fn find_excess(at: &AppliedEntry<'_>, starts: &[StartStep], coverage: &mut Cover
             continue;
         }
         with_claims.refund_claim(*id);
-        if let Some(meter) =
-            find_obstacle(&quota, &with_claims, *id, &|meter| meter.measure(*id, pool, &parts))
+        let is_prepaid = has_paid_claim(state, *id) && redeemed.insert(*id);
+        if !is_prepaid
+            && let Some(meter) =
+                find_obstacle(&quota, &with_claims, *id, &|meter| meter.measure(*id, pool, &parts))
         {
             let (needed, room) = (meter.measure(*id, pool, &parts), meter.count_room_for(*id));
             return Some(format!(
@@ -101,8 +108,41 @@ fn find_unchecked_start(at: &AppliedEntry<'_>, run: RunId) -> Option<String> {
     })
 }
 
+/// Returns a run that the entry has given a claim, although a limit forbids its start even once all stops have ended.
+fn find_unpaid_claim(at: &AppliedEntry<'_>) -> Option<RunId> {
+    let state = at.after;
+    let is_new = |id: &RunId| {
+        at.before.claim(*id).is_none() && state.claim(*id).is_some_and(|claim| !claim.is_restart)
+    };
+    let claimants = Vec::from_iter(state.claims().map(|(id, _)| id).filter(is_new));
+
+    // A client may have lowered a limit since the plan.
+    if claimants.is_empty() || at.commands.iter().any(|command| matches!(command, Command::Client { .. })) {
+        return None;
+    }
+
+    let quota = NaiveRunQuota::of(state, state.moment());
+    let mut stopping = group_attempts(state);
+    stopping.retain(|group| {
+        state.attempts().any(|(_, attempt)| attempt.slot.run == group.run && attempt.stopping.is_some())
+    });
+    let bookings = list_upcoming(at.before, state.wall(), at.commands);
+    claimants.into_iter().find(|id| {
+        // A start within a booking needs no quota.
+        let pool = state.run(*id).filter(|_| !bookings.iter().any(|booking| booking.is_held_by(*id)));
+        pool.and_then(|run| state.pool(run.pool))
+            .is_some_and(|pool| !quota.allows_without(state, *id, pool, &stopping))
+    })
+}
+
 impl Checker for RunQuotaIsKept {
     fn check_entry(&mut self, at: &AppliedEntry<'_>, coverage: &mut Coverage, problems: &mut Vec<String>) {
+        if !at.before.run_quota().is_empty()
+            && let Some(run) = find_unpaid_claim(at)
+        {
+            problems.push(format!("run quota is kept: entry {}: {run} gets a claim without quota", at.index));
+        }
+
         let starts = if at.before.run_quota().is_empty() { Vec::new() } else { list_planned_starts(at) };
         let Some(first) = starts.first() else { return };
         if let Some(excess) = find_excess(at, &starts, coverage) {
@@ -113,8 +153,9 @@ impl Checker for RunQuotaIsKept {
             ));
         }
         // Sampling is enough, because the check in `apply` is the same for every entry. Skip entries with starts within
-        // a booking, which that check exempts.
+        // a booking or on a claim, which that check exempts.
         if at.index.is_multiple_of(8)
+            && starts.iter().all(|step| !has_paid_claim(at.before, step.run))
             && starts.iter().map(|step| step.places.len()).sum::<usize>() == list_starts(at).len()
             && let Some(start) = find_unchecked_start(at, first.run)
         {

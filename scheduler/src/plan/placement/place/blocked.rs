@@ -180,7 +180,7 @@ impl<'q> PoolPlacement<'_, 'q> {
 
         // Find the earliest start. If predictions have misled the run for too long, prefer one that does not rely on them.
         let who = self.find_eligibility(run, demand);
-        let start = self.list_offers(is_scattered).into_iter().find_map(|growth| {
+        let start = self.list_offers(run, is_scattered).into_iter().find_map(|growth| {
             let request =
                 ReservationRequest { demand, who, without: &without, growth, scenario: scenario.as_ref() };
             let search = StartSearch::new(&self.timeline, self.view(), request);
@@ -229,13 +229,18 @@ impl<'q> PoolPlacement<'_, 'q> {
         self.timeline.reserve(view, &group.demand, &start, ReservationKind::Queue, self.is_owners_round);
         self.openings.clear();
 
-        // If the free nodes are too far apart, keep them only for an imminent start. Replacements may otherwise arrive
-        // before the busy nodes are free.
+        // An idle node is kept only if renting it again would delay the start. If the free nodes are too far apart, their
+        // replacements may also arrive before the busy nodes are free.
         let nodes = start.list_nodes();
-        let soon = self.input.now.after(self.pool.settings.idle_time_before_scale_down);
-        if !is_scattered || start.at <= soon {
+        let mut lead = self.pool.usual_boot_time();
+        if is_scattered {
+            lead = lead.min(self.pool.settings.idle_time_before_scale_down);
+        }
+        if start.at <= self.input.now.after(lead) {
             // Busy nodes are not released anyway, and they are most of a wide reservation.
             self.unplaced.kept.extend(nodes.iter().filter(|node| self.nodes.is_idle(**node)));
+        } else if !is_scattered {
+            self.unplaced.distant.get_or_insert(run);
         }
 
         plan.kept.push(ReservedNodes { pool: self.id, run, from: start.at, nodes });
@@ -277,8 +282,14 @@ impl<'q> PoolPlacement<'_, 'q> {
     }
 
     /// Lists the numbers of new nodes on which a reservation may count, in order of preference.
-    fn list_offers(&self, is_scattered: bool) -> Vec<Option<u32>> {
-        let growth = Some(self.growth);
+    fn list_offers(&self, id: RunId, is_scattered: bool) -> Vec<Option<u32>> {
+        // A gang that has not got all its nodes pauses before it asks for more. One that needs a single domain keeps the
+        // nodes that are close together meanwhile.
+        let is_pausing = self.input.state.run(id).is_some_and(|run| {
+            let has_failed = run.gang_at() > self.input.now || self.unplaced.undersupplied == Some(id);
+            has_failed && run.demand().topology != Topology::Required
+        });
+        let growth = Some(if is_pausing { 0 } else { self.growth });
         if is_scattered {
             vec![None]
         } else if self.input.state.has_failed(self.pool) {

@@ -14,6 +14,7 @@ use crate::plan::growth::{GrowthChance, GrowthObstacle, find_growth_chance, find
 use crate::plan::pass::Plan;
 use crate::plan::placement::eligibility::Eligibility;
 use crate::plan::placement::gang;
+use crate::plan::placement::timeline::is_ending;
 use crate::plan::scaling::node_count::elements_per_node;
 use crate::plan::scenario::PoolScenario;
 use crate::plan::stopping::victims::StopUnit;
@@ -273,7 +274,7 @@ impl PoolPlacement<'_, '_> {
                     supply -= self.plan_next_size(id, run, &chance, supply, plan);
                 }
                 Err(GrowthObstacle::TooManyResizes { until }) => plan.look_again_at(until),
-                Err(GrowthObstacle::NotRunning) if state.is_restarting(run) => {
+                Err(GrowthObstacle::NotRunning) if self.is_restarting(run) => {
                     // Keep the freed nodes: the members stop one by one, and the run needs their nodes again as soon as
                     // the last member has stopped.
                     is_restarting = true;
@@ -288,6 +289,12 @@ impl PoolPlacement<'_, '_> {
         if is_restarting {
             self.unplaced.growing = None;
         }
+    }
+
+    /// Returns whether a gang is stopping, for whatever reason, and will soon be queued again.
+    fn is_restarting(&self, run: &Run) -> bool {
+        let mut members = run.elements.placed().filter_map(|(_, fence)| self.input.state.attempt(fence));
+        !run.cancel_requested && members.any(|attempt| is_ending(attempt, self.input.now))
     }
 
     /// Requests the nodes that a waiting run can use above its minimum, together with those for the minimum. Returns how
@@ -415,11 +422,11 @@ impl PoolPlacement<'_, '_> {
         by_quota.min(self.limit.of(self.input.state, id))
     }
 
-    fn count_coming_nodes(&self) -> u32 {
+    pub(super) fn count_coming_nodes(&self) -> u32 {
         self.nodes.pool(self.id).map_or(0, |nodes| nodes.coming().len() as u32)
     }
 
-    fn list_free_hosts(&self, run: &Run) -> Vec<(NodeId, u32)> {
+    pub(super) fn list_free_hosts(&self, run: &Run) -> Vec<(NodeId, u32)> {
         let nodes = self.nodes.pool(self.id);
         nodes.map(|nodes| gang::hosts(nodes, &run.need, &self.unplaced.excluded)).unwrap_or_default()
     }

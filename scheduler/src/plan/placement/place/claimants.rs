@@ -1,17 +1,22 @@
-//! Serves the runs for which others were stopped, before the rest of the queue.
+//! Serves the runs that have [claims](crate::state::claims), before the rest of the queue.
+//!
+//! The pass's ledger and limits are already charged with every claim, so only the places decide when its run starts.
 
 use super::PoolPlacement;
-use crate::command::Place;
-use crate::command::PlanCommand;
+use crate::command::{Place, PlanCommand, count_by_node};
 use crate::demand::Demand;
 use crate::ids::{Fence, NodeId, RunId, Slot};
 use crate::plan::assertions::must_exist;
 use crate::plan::pass::{Plan, PlanInput, ReservedNodes};
 use crate::plan::placement::claims::{LiveClaim, list_claims};
 use crate::plan::placement::eligibility::Eligibility;
+use crate::plan::placement::timeline::is_ending;
+use crate::plan::scaling::node_count::elements_per_node;
 use crate::plan::scenario::PoolScenario;
+use crate::policy::Topology;
 use crate::state::State;
 use crate::state::runs::Attempt;
+use crate::time::Millis;
 
 /// Lists the stopping attempts that hold any GPU of `place`.
 fn list_stopping_at(state: &State, place: Place) -> impl Iterator<Item = (Fence, &Attempt)> {
@@ -24,36 +29,84 @@ impl PoolPlacement<'_, '_> {
     /// Processes each claim in the pool by starting its run, reserving its resources or releasing it. Returns whether
     /// any run has started.
     pub(super) fn serve_claims(&mut self, plan: &mut Plan) -> bool {
-        let state = self.input.state;
-        let claims = list_claims(state, self.id);
-
-        // Each claim needs its quota only after those before it, as when they were made.
-        if let Some(constraints) = &mut self.unplaced.constraints {
-            for claim in &claims {
-                state.refund_claim(&mut constraints.quota, claim.id, self.input.moment());
-            }
-        }
-
-        for claim in claims {
-            let served = match self.find_start_places(claim) {
+        let claims = list_claims(self.input.state, self.id);
+        for (at, &claim) in claims.iter().enumerate() {
+            let unserved = &claims[at..];
+            let served = match self.find_start_places(claim, plan) {
                 Some(places) => self.start_claimant(claim, places, plan),
-                None => self.keep_claim(claim, plan),
+                None if claim.stored.awaits_nodes() => self.keep_new_nodes(unserved, plan),
+                None => self.keep_places(unserved, plan),
             };
             if served.is_none() {
+                self.refund_claim(claim);
                 plan.commands.push(PlanCommand::ReleaseClaim { run: claim.id });
             }
         }
         !self.started_claimants.is_empty()
     }
 
+    fn refund_claim(&mut self, claim: LiveClaim<'_>) {
+        if let Some(constraints) = &mut self.unplaced.constraints {
+            self.input.state.refund_claim(&mut constraints.quota, claim.id, self.input.moment());
+        }
+    }
+
     /// Returns the places in which the run of `claim` starts in this pass, or `None` if it has to wait.
-    fn find_start_places(&self, claim: LiveClaim<'_>) -> Option<Vec<Place>> {
-        if claim.run.startable() == 0 || self.is_waiting_for_restart(claim.id) {
+    fn find_start_places(&self, claim: LiveClaim<'_>, plan: &mut Plan) -> Option<Vec<Place>> {
+        if claim.run.startable() == 0 {
             return None;
         }
-        let places = self.find_free_places(claim).or_else(|| self.find_substitute_places(claim))?;
-        let is_within_limit = places.len() as u32 <= self.limit.of(self.input.state, claim.id);
-        is_within_limit.then_some(places)
+
+        let places = if claim.stored.awaits_nodes() {
+            self.find_any_places(claim, plan)?
+        } else {
+            self.find_free_places(claim).or_else(|| self.find_substitute_places(claim))?
+        };
+        (!self.awaits_handover(claim, &places, plan)).then_some(places)
+    }
+
+    /// Returns whether the start in `places` needs quota or slots that the claim inherits from attempts which have not
+    /// ended yet. The limits would otherwise be exceeded for a grace period.
+    fn awaits_handover(&self, claim: LiveClaim<'_>, places: &[Place], plan: &Plan) -> bool {
+        let PlanInput { state, now, .. } = *self.input;
+        let Some(workspace) = state.workspace_of(self.pool.workspace) else { return false };
+        if state.run_quota().is_empty() && workspace.limits.max_running.is_none() {
+            return false;
+        }
+
+        // Count what really runs: the attempts, and the starts of this pass.
+        let mut quota = state.run_quota().clone();
+        let mut room = workspace.room() as usize;
+        for (id, started) in plan.list_starts() {
+            let Some(run) = state.run(id).filter(|run| run.workspace == self.pool.workspace) else {
+                continue;
+            };
+            let Some(pool) = must_exist(state.pool(run.pool)) else { continue };
+            let holdings = state.list_holdings_at(id, pool, run.need, &started);
+            quota.charge(&state.find_subject(id, pool), &holdings, self.input.moment());
+            room = room.saturating_sub(started.len());
+        }
+        if places.len() <= room && state.has_quota_in(&quota, claim.id, places) {
+            return false;
+        }
+
+        let hands_over = |(_, attempt): (Fence, &Attempt)| {
+            is_ending(attempt, now)
+                && state.run(attempt.slot.run).is_some_and(|run| run.workspace == self.pool.workspace)
+        };
+        !state.is_prepaid(claim.id, places) || state.attempts().any(hands_over)
+    }
+
+    /// Returns places for a claim that has waited for new nodes, if enough are free anywhere in the pool.
+    fn find_any_places(&self, claim: LiveClaim<'_>, plan: &mut Plan) -> Option<Vec<Place>> {
+        let demand = claim.run.demand();
+        self.nodes.pool(self.id)?.last_host(&demand.need, demand.members.into(), &self.unplaced.excluded)?;
+        if self.is_gathering(claim.id, plan) {
+            return None;
+        }
+
+        let hosts = Vec::from_iter(self.list_free_hosts(claim.run).into_iter().map(|(node, _)| node));
+        self.to_claim_scenario().fit(Eligibility::new(claim.id, &demand), &demand, &hosts).ok()
     }
 
     /// Returns the places of a claim if its run can start there now.
@@ -62,7 +115,7 @@ impl PoolPlacement<'_, '_> {
     /// not keep those that are free already.
     fn find_free_places(&self, claim: LiveClaim<'_>) -> Option<Vec<Place>> {
         let state = self.input.state;
-        let mut present = self.count_restarts_once();
+        let mut present = self.to_claim_scenario();
         if let Some(places) = claim.find_places(&present) {
             return Some(places);
         }
@@ -101,14 +154,16 @@ impl PoolPlacement<'_, '_> {
         };
         let nodes = claim.stored.nodes.iter().map(|(node, _)| *node).filter(|node| !is_shared(node));
         let demand = claim.run.demand();
-        self.to_scenario().fit(Eligibility::new(claim.id, &demand), &demand, &Vec::from_iter(nodes)).ok()
+        let who = Eligibility::new(claim.id, &demand);
+        self.to_scenario().ignore_quota().fit(who, &demand, &Vec::from_iter(nodes)).ok()
     }
 
-    /// Returns the present scenario without the stopping attempts whose places are reserved for their own restart. They would
-    /// count twice, and a slow one would keep a claimant from the resources that are already free.
-    pub(super) fn count_restarts_once(&self) -> PoolScenario<'_> {
+    /// Returns the present scenario as a claimant sees it: without quota, and without the stopping attempts whose places are
+    /// reserved for their own restart. They would count twice, and a slow one would keep a claimant from the resources that
+    /// are already free.
+    pub(super) fn to_claim_scenario(&self) -> PoolScenario<'_> {
         let state = self.input.state;
-        let mut scenario = self.to_scenario();
+        let mut scenario = self.to_scenario().ignore_quota();
         for kept in self.timeline.reservations() {
             let Some(claim) = state.claim(kept.run).filter(|claim| claim.is_restart) else { continue };
             let Some(run) = must_exist(state.run(kept.run)) else { continue };
@@ -129,85 +184,115 @@ impl PoolPlacement<'_, '_> {
         scenario
     }
 
-    /// Returns whether `run` is at a limit, and a run that restarts for it is still stopping. A start within a booking needs
-    /// no quota but is charged, so it would take the quota of that restart.
-    pub(super) fn is_waiting_for_restart(&self, run: RunId) -> bool {
-        let state = self.input.state;
-        let Some(own) = state.claim(run).filter(|own| !own.is_restart) else { return false };
-        let Some(constraints) = &self.unplaced.constraints else { return false };
-        let Some(waiting) = state.run(run) else { return false };
-        if constraints.count_allowed(run, &waiting.demand()) > 0 {
-            return false;
-        }
-
-        // The claims of one decision have the same time.
-        list_claims(state, self.id).iter().any(|other| {
-            other.stored.is_restart && other.stored.since == own.since && other.run.startable() == 0
-        })
-    }
-
-    /// Returns whether a holder's run waits for stops that are under way, because its start would make them futile.
-    ///
-    /// Having recalled booked resources, it could otherwise start outside them, be preempted there, and recall them again.
-    /// Within its booking it needs no quota, but would use up what a claim of its team waits for.
+    /// Returns whether a holder's run waits for the booked resources that it has recalled. It could otherwise start outside
+    /// them, be preempted there, and recall them again.
     pub(super) fn is_holder_waiting_for_claim(&self, id: RunId, demand: &Demand) -> bool {
         let PlanInput { state, now, wall, .. } = *self.input;
-        if !self.timeline.is_holder(state, id, now) {
+        let Some((claim, run)) = state.find_live_claim(id) else { return false };
+        if self.holder_turn.is_some() || !self.timeline.is_holder(state, id, now) {
             return false;
         }
 
-        let is_booked = |claim: &LiveClaim<'_>| {
-            let mut places = claim.stored.places.iter();
-            places.all(|place| state.is_within_booking(claim.id, place.node, place.devices, wall))
-        };
-        let is_at_limit =
-            || self.unplaced.constraints.as_ref().is_some_and(|pool| pool.count_allowed(id, demand) == 0);
-        let is_awaited = |claim: &LiveClaim<'_>| {
-            if claim.id == id {
-                self.holder_turn.is_none() && is_booked(claim) && claim.run.startable() <= demand.members
-            } else {
-                state.charged_team(claim.id) == state.charged_team(id) && !is_booked(claim) && is_at_limit()
-            }
-        };
-
         // An attempt that outlasts its grace period may never end.
-        let is_overdue = |(_, attempt): (Fence, &Attempt)| attempt.stopping.is_some() && attempt.until < now;
-        list_claims(state, self.id).iter().any(is_awaited) && !state.attempts().any(is_overdue)
+        let is_awaited = |place: &Place| {
+            state.is_within_booking(id, place.node, place.devices, wall)
+                && list_stopping_at(state, *place).all(|(_, attempt)| now <= attempt.until)
+        };
+        run.startable() <= demand.members && claim.places.iter().all(is_awaited)
     }
 
-    /// Reserves the places and the quota of a claim. Returns `None` if the attempts that are stopping free too little.
-    fn keep_claim(&mut self, claim: LiveClaim<'_>, plan: &mut Plan) -> Option<()> {
-        let state = self.input.state;
-        let now = self.input.now;
+    /// Reserves the places of the first of the `unserved` claims. Returns `None` if the attempts that are stopping free
+    /// too little.
+    fn keep_places(&mut self, unserved: &[LiveClaim<'_>], plan: &mut Plan) -> Option<()> {
+        let claim = unserved[0];
 
         // The start may also wait for attempts on other nodes, which are stopping to free quota.
-        let scenario = self.to_scenario().finish_stops();
+        let scenario = self.to_scenario().ignore_quota().finish_stops();
         let places = claim.find_places(&scenario)?;
-        let from = claim.find_start(state, now).or(scenario.find_stops_end())?;
+        let from = claim.find_start(self.input.state, self.input.now).or(scenario.find_stops_end())?;
 
-        let members = places.len() as u32;
-        let holding = state.find_holding(claim.id, self.pool, claim.run.need, members, Some(places[0].node));
-        let is_owner = scenario.quota.count_guaranteed(&state.find_subject(claim.id, self.pool), holding) > 0;
-        self.timeline.reserve_claim(claim, &places, now..from, is_owner);
+        self.reserve_for_claim(unserved, &places, 0, from, plan);
+        Some(())
+    }
 
-        // Keep the run's quota, and the slots of its workspace that it has given up to restart, or has reclaimed.
-        if let Some(constraints) = &mut self.unplaced.constraints
-            && let Some((subject, holdings)) = must_exist(state.find_claim_charge(claim.id))
-        {
-            constraints.quota.charge(&subject, &holdings, self.input.moment());
-            constraints.take_spare(claim.run.need, &places);
+    /// Keeps the free places and the coming nodes that the first of the `unserved` claims needs. Returns `None` if they are
+    /// too few, because a node was refused or has failed to boot.
+    fn keep_new_nodes(&mut self, unserved: &[LiveClaim<'_>], plan: &mut Plan) -> Option<()> {
+        let claim = unserved[0];
+        let demand = claim.run.demand();
+        let coming = self.count_coming_nodes() as usize;
+
+        // Claims go first in every pass, so a single run gets the first place without a reservation.
+        if demand.members == 1 {
+            plan.waits = true;
+            return (coming > 0).then_some(());
         }
-        let mut slots = state.count_paused_members(claim.id);
-        if is_owner && !claim.stored.is_restart && state.limits_running(self.pool.workspace) {
-            slots = members;
-        }
-        self.limit.take(claim.id, slots.min(self.limit.all()));
 
-        let nodes = Vec::from_iter(claim.stored.nodes.iter().map(|(node, _)| *node));
+        // A gang collects places as its nodes become ready.
+        let who = Eligibility::new(claim.id, &demand);
+        let scenario = self.to_scenario().ignore_quota();
+        let hosts = Vec::from_iter(self.list_free_hosts(claim.run).into_iter().map(|(node, _)| node));
+        let free = hosts.iter().map(|node| scenario.count_places(who, &demand, *node, &[]));
+        let members = free.fold(0, u32::saturating_add).min(demand.members);
+        let mut places = Vec::new();
+        if members > 0 {
+            let part = Demand { members, topology: Topology::Any, ..demand };
+            places = scenario.fit(who, &part, &hosts).unwrap_or_default();
+        }
+
+        let missing = demand.members - places.len() as u32;
+        let future_nodes = missing.div_ceil(elements_per_node(self.pool.capacity(), &demand.need)) as usize;
+        let taken: usize = self.timeline.reservations().iter().map(|other| other.future_nodes).sum();
+        if coming == 0 || taken + future_nodes > coming {
+            if claim.stored.is_refused {
+                self.unplaced.undersupplied.get_or_insert(claim.id);
+            }
+            return None;
+        }
+
+        let ready = claim.stored.since.after(self.pool.usual_boot_time()).max(self.input.now);
+        self.reserve_for_claim(unserved, &places, future_nodes, ready, plan);
+        Some(())
+    }
+
+    /// Reserves `places` and `future_nodes` for the first of the `unserved` claims, whose run should start at `from`.
+    fn reserve_for_claim(
+        &mut self,
+        unserved: &[LiveClaim<'_>],
+        places: &[Place],
+        future_nodes: usize,
+        from: Millis,
+        plan: &mut Plan,
+    ) {
+        let claim = unserved[0];
+        let is_owner = self.is_claim_guaranteed(unserved, places);
+        self.timeline.reserve_claim(claim, places, future_nodes, self.input.now..from, is_owner);
+        if let Some(constraints) = &mut self.unplaced.constraints {
+            constraints.take_spare(claim.run.need, places);
+        }
+
+        let nodes = Vec::from_iter(count_by_node(places).into_iter().map(|(node, _)| node));
         self.unplaced.kept.extend(&nodes);
         plan.kept.push(ReservedNodes { pool: self.id, run: claim.id, from, nodes });
         plan.waits = true;
-        Some(())
+    }
+
+    /// Returns whether the first of the `unserved` claims is within its team's guarantee, if only earlier claims count.
+    fn is_claim_guaranteed(&self, unserved: &[LiveClaim<'_>], places: &[Place]) -> bool {
+        let state = self.input.state;
+        if !self.unplaced.constraints.as_ref().is_some_and(|pool| pool.has_owners()) {
+            return false;
+        }
+
+        let mut quota = self.to_scenario().finish_stops().quota;
+        for claim in unserved {
+            state.refund_claim(&mut quota, claim.id, self.input.moment());
+        }
+
+        let LiveClaim { id, run, stored } = unserved[0];
+        let node = places.first().map(|place| place.node);
+        let holding = state.find_holding(id, self.pool, run.need, stored.count_members(run), node);
+        quota.count_guaranteed(&state.find_subject(id, self.pool), holding) > 0
     }
 
     /// Starts the run of `claim` in `places`. Returns `None` if that fails.
@@ -221,7 +306,11 @@ impl PoolPlacement<'_, '_> {
         if !self.take_places(&who, &demand, &places) {
             return None;
         }
-        self.limit.take(run, places.len() as u32);
+
+        // The start now holds what the claim has held.
+        self.refund_claim(claim);
+        let paid = self.input.state.count_claimed_slots(run);
+        self.limit.take(run, (places.len() as u32).saturating_sub(paid));
 
         plan.commands.push(match claim.run.gang() {
             Some(_) => PlanCommand::StartGang { run, places },

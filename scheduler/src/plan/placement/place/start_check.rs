@@ -25,7 +25,7 @@ impl PoolPlacement<'_, '_> {
     pub(super) fn assert_claimant_fits(&self, who: Eligibility, demand: &Demand, places: &[Place]) {
         if cfg!(debug_assertions) {
             let state = self.input.state;
-            let mut scenario = self.count_restarts_once();
+            let mut scenario = self.to_claim_scenario();
             scenario.override_reservations(&|earlier: &Reservation| {
                 state.claim(earlier.run).is_some_and(|claim| !claim.is_restart)
             });

@@ -211,7 +211,6 @@ impl<'q> PoolPlacement<'_, 'q> {
         let is_gathering = self.is_gathering(run, plan);
         let must_wait = is_gathering
             || self.has_larger_claim(run, &demand)
-            || self.is_waiting_for_restart(run)
             || self.is_holder_waiting_for_claim(run, &demand);
         let result =
             if must_wait { PlaceResult::Blocked(0) } else { self.place_elements(run, &mut group, max, plan) };

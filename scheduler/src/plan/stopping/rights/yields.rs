@@ -3,8 +3,11 @@
 use super::{Challenger, StopOutlook, find_challenging_band};
 use crate::access::principal;
 use crate::command::QueueOrder;
+use crate::demand::Demand;
 use crate::mutants::{self, Mutant};
-use crate::plan::placement::timeline::PoolInPass;
+use crate::plan::placement::eligibility::Eligibility;
+use crate::plan::placement::timeline::PoolTimeline;
+use crate::plan::scenario::PoolScenario;
 use crate::plan::stopping::victims::StopUnit;
 use crate::time::Millis;
 
@@ -12,10 +15,10 @@ use crate::time::Millis;
 const MAX_YIELD_WASTE: Millis = Millis::seconds(12 * 3600);
 
 impl Challenger<'_> {
-    /// Returns whether quota would let `unit` start again after a yield. A spent budget or a lowered limit stops no run, so
-    /// it must not turn a yield into a stop for good.
+    /// Returns whether `unit` could start again after a yield, once the pool is empty. A spent budget, a lowered limit or a
+    /// failed GPU stops no run, so it must not turn a yield into a stop for good.
     pub(super) fn could_restart(&self, unit: &StopUnit<'_>) -> bool {
-        let PoolInPass { input, pool, .. } = self.view;
+        let input = self.view.input;
         let quota = self.unused_quota.get_or_init(|| {
             let mut quota = input.state.copy_quota_for_plan(input.moment());
 
@@ -28,13 +31,19 @@ impl Challenger<'_> {
             quota.clear_use(input.moment());
             quota
         });
-        if quota.is_empty() || mutants::is(Mutant::YieldWithoutQuota) {
-            return true;
+
+        let timeline = PoolTimeline::default();
+        let mut empty = PoolScenario::new(self.view, &timeline, input.silent, None).stop_all();
+        if !mutants::is(Mutant::YieldWithoutQuota) {
+            empty.quota.clone_from(quota);
         }
 
-        let places = unit.list_places(unit.run.submitted_count() as usize);
-        let holdings = input.state.list_holdings_at(unit.id, pool, unit.run.need, &places);
-        quota.count_allowed(&input.state.find_subject(unit.id, pool), &holdings, input.moment()) > 0
+        // Its present places nearly always do, which saves a visit to every node.
+        let demand =
+            Demand { members: unit.run.submitted_count().min(unit.run.members()), ..unit.run.demand() };
+        let who = Eligibility::new(unit.id, &demand);
+        empty.fits_at(unit.id, &demand, &unit.list_places(demand.members as usize))
+            || empty.fit(who, &demand, &self.view.list_ready_nodes()).is_ok()
     }
 
     /// Returns the time from which `unit` may yield, in a pool whose turns have the length `turn`.

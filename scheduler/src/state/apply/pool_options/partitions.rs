@@ -15,12 +15,7 @@ use crate::state::apply::{ApplyContext, IndexUpdate};
 use crate::state::pools::Pool;
 use crate::state::runs::{Band, Run};
 use crate::state::teams::QueueEntry;
-use crate::time::Millis;
 use std::collections::BTreeSet;
-
-/// The time for which a run stays in a partition other than its first. The room that it came for can be gone when it
-/// arrives, and it must not move back and forth in every pass.
-const STAY_TIME: Millis = Millis::seconds(30);
 
 impl State {
     /// Returns the options of the pool `id` without copying them, or `None` if it has none.
@@ -280,8 +275,7 @@ impl State {
         let run = self.run(id).filter(|run| self.can_switch_partition(id, run))?;
         let before = run.demand();
         let alternatives = &self.settings(id)?.partitions.as_ref()?.alternatives;
-        let position = alternatives.iter().position(|terms| terms.partition == partition)?;
-        let terms = alternatives[position].clone();
+        let terms = alternatives.iter().find(|terms| terms.partition == partition)?.clone();
         if self.claim(id).is_some() || !self.may_enter_partition(id, &terms) {
             return None;
         }
@@ -290,14 +284,12 @@ impl State {
         self.refund_queued_run(id);
         context.touch(IndexUpdate::Settings(id, before));
         self.adopt_partition(id, &terms);
-        let stays_until = if position == 0 { Millis(0) } else { self.now.after(STAY_TIME) };
-        self.settings.change(id, |own| own.partitions.get_or_insert_default().stays_until = stays_until);
         self.update_backfill_time(id, context);
         Some(())
     }
 
     /// Gives the run `id` the settings of one of its partitions. It updates neither the index nor the quotas.
-    pub(crate) fn adopt_partition(&mut self, id: RunId, terms: &PartitionTerms) {
+    fn adopt_partition(&mut self, id: RunId, terms: &PartitionTerms) {
         self.settings.change(id, |settings| {
             settings.partitions.get_or_insert_default().current = Some(terms.partition.clone());
             settings.machines.only.clone_from(&terms.machines);

@@ -1,7 +1,7 @@
 //! Applies a [`Rearrangement`]: checks all of it, and only then stops runs and stores claims.
 
 use super::StopRequest;
-use crate::command::{Place, PlannedStop, Rearrangement, StopRule, count_by_node};
+use crate::command::{PlannedStop, Rearrangement, StopRule};
 use crate::ids::{Fence, RunId};
 use crate::message::StopCause;
 use crate::mutants::{self, Mutant};
@@ -39,19 +39,12 @@ impl State {
             if mutants::is(Mutant::ResizeWithoutClaim) && self.is_resizing(run) {
                 continue;
             }
-            let (pool, nodes, places) = (run.pool, count_by_node(places), places.clone());
-            self.claims.insert(*id, PreemptionClaim { pool, since: self.now, nodes, places, is_restart });
+            let pool = run.pool;
+            let claim = PreemptionClaim::new(pool, self.now, places.clone());
+            self.claims.insert(*id, PreemptionClaim { is_restart, ..claim });
             context.touch(IndexUpdate::Pool(pool));
         }
         Some(())
-    }
-
-    /// Returns whether all `places` are on ready nodes of the pool of the run `id`.
-    fn has_ready_nodes(&self, id: RunId, places: &[Place]) -> bool {
-        let pool = self.run(id).map(|run| run.pool);
-        places
-            .iter()
-            .all(|place| self.node(place.node).is_some_and(|node| Some(node.pool) == pool && node.is_ready()))
     }
 
     /// Returns whether `stop` is still permitted, although other entries may have been applied since it was planned.

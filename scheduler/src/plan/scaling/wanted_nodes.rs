@@ -1,0 +1,250 @@
+//! Counts the new nodes that the waiting runs of a pool would fill. For gangs, a [trial](super::rental_trials) has the last word.
+
+use super::node_count::elements_per_node;
+use super::rental_trials::{GangBatch, RentalCorrections};
+use crate::command::QuotaKey;
+use crate::demand::Demand;
+use crate::ids::RunId;
+use crate::index::PoolNodes;
+use crate::isolation::Isolation;
+use crate::plan::assertions::must_exist;
+use crate::plan::pass::{Plan, PlanInput};
+use crate::plan::placement::eligibility::Eligibility;
+use crate::plan::placement::running_limit::RunningLimit;
+use crate::plan::placement::timeline::{PoolInPass, PoolTimeline};
+use crate::plan::placement::unplaced::{EqualGangs, ScatteredGang, Unplaced};
+use crate::state::State;
+use crate::state::pools::Pool;
+use crate::state::runs::Run;
+use crate::time::Millis;
+
+/// The maximum number of gangs for which one pass requests nodes.
+const GANGS_PER_PASS: usize = 64;
+
+/// The new nodes that a pool wants.
+pub(super) struct WantedNodes {
+    /// The gangs that new nodes would serve, in order.
+    pub(super) gangs: Vec<GangBatch>,
+    /// The number of nodes for other runs, and for the pool's minimum.
+    pub(super) singles: u64,
+    /// The number of nodes for a scattered gang and for elastic runs. They come only from free quota.
+    pub(super) optional: u64,
+}
+
+/// Divides `supply` among the gangs, the other runs and the elastic runs, in that order. The pool is `below_min` nodes
+/// short of its minimum.
+pub(super) fn count_wanted_nodes(
+    view: PoolInPass<'_>,
+    unplaced: &Unplaced<'_>,
+    mut supply: NodeSupply,
+    below_min: u64,
+    corrections: &RentalCorrections,
+    plan: &mut Plan,
+) -> WantedNodes {
+    let PoolInPass { input, pool, .. } = view;
+    let open_at_first = supply.open;
+    let grantable = max_grantable(input.state, pool, supply.growth);
+
+    let gangs = plan_gang_requests(view, unplaced, &mut supply, corrections, plan);
+    let for_scattered =
+        unplaced.scattered.map_or(0, |gang| count_extra_nodes(input, gang, &mut supply, plan));
+    // This excludes nodes that a gang requests beyond the current quota, because they may never arrive.
+    let for_gangs = open_at_first - supply.open;
+
+    // Single runs first get the nodes that are already coming.
+    let NodeSupply { coming, open, growth, limit } = supply;
+    let mut needed = unplaced.nodes_for_singles(input.state, pool, &limit, open.min(grantable) + coming);
+    if has_idle_node_for_owners(view) {
+        needed = 0;
+    }
+    let for_minimum = below_min.saturating_sub(for_gangs).min(open);
+    let singles = needed.saturating_sub(coming).min(open).min(corrections.max_singles).max(for_minimum);
+
+    // Elastic runs get the nodes that single runs leave over, and grow only into quota that is still free.
+    let left_over = (coming + singles).saturating_sub(needed);
+    let still_free = open.min(growth.saturating_sub(for_scattered)).saturating_sub(singles);
+    let for_elastic =
+        (unplaced.elastic_nodes + unplaced.nodes_for_stops).saturating_sub(left_over).min(still_free);
+
+    WantedNodes { gangs, singles, optional: for_scattered + for_elastic }
+}
+
+/// Returns whether a node that takes only the runs of the cluster's owners is idle. New nodes of its pool would be beside
+/// the server's data too, and leave the same runs waiting.
+fn has_idle_node_for_owners(view: PoolInPass<'_>) -> bool {
+    let PlanInput { state, silent, .. } = view.input;
+    state.list_unconfined_nodes(view.id).any(|node| {
+        state.isolation(node) == Isolation::OwnersOnly && view.nodes.is_idle(node) && !silent.contains(&node)
+    })
+}
+
+/// Returns an upper bound on the number of nodes that one pass can grant to `pool`, even if all other pools lose
+/// theirs.
+fn max_grantable(state: &State, pool: &Pool, growth: u64) -> u64 {
+    let region = pool.settings.region.clone();
+    let tier = pool.settings.tier;
+    let used = state.quota().usage(&QuotaKey::new(region, tier));
+    growth + used.total().div_ceil(pool.capacity().vcpu.max(1).into()) + 1
+}
+
+/// The remaining sources of new nodes for a pool, while its requests are being planned.
+#[derive(Clone, Copy)]
+pub(super) struct NodeSupply {
+    /// The number of nodes that are already requested, and not yet assigned to a gang.
+    pub(super) coming: u64,
+    /// The number of further nodes that the pool may have.
+    pub(super) open: u64,
+    /// The number of `open` nodes that the pool could request now.
+    pub(super) growth: u64,
+    /// The number of further elements that the workspace may run. Some may be reserved for a gang.
+    pub(super) limit: RunningLimit,
+}
+
+/// Returns the number of nodes that each gang needs beyond those that are free or booting.
+///
+/// A gang requests nodes even beyond the free quota, since its own quota may be lent out. Such requests take nodes from
+/// others, so together they stay within the pool's maximum. The exception is a gang that needs fewer nodes than all
+/// earlier gangs, because those may be refused.
+fn plan_gang_requests(
+    view: PoolInPass<'_>,
+    unplaced: &Unplaced<'_>,
+    supply: &mut NodeSupply,
+    corrections: &RentalCorrections,
+    plan: &mut Plan,
+) -> Vec<GangBatch> {
+    let PoolInPass { input, pool, .. } = view;
+    let nodes = view.nodes.pool(view.id);
+    let booked = PoolTimeline::new(unplaced.timeline.bookings.clone());
+    let mut gangs = unplaced.walk_gangs(input, pool);
+
+    let mut batches = Vec::new();
+    // The number of free places that earlier gangs will use.
+    let mut used: u64 = 0;
+    // The sum and the minimum of the batches that exceed the current quota.
+    let mut unmet = 0;
+    let mut smallest_unmet = u64::MAX;
+    let mut requests = 0;
+
+    while requests < GANGS_PER_PASS {
+        // Find the next gangs for which the largest batch that is still allowed could be enough.
+        let max_batch = supply.open.saturating_sub(unmet).max(smallest_unmet - 1).min(supply.open);
+        let is_in_reach = |Demand { need, members, .. }: &Demand| {
+            let new = (supply.coming + max_batch) * u64::from(elements_per_node(pool.capacity(), need));
+            let missing = u64::from(*members).saturating_sub(new);
+            let is_there = |nodes: &PoolNodes| nodes.last_host(need, missing + used, input.silent).is_some();
+            *members <= supply.limit.all() && (missing == 0 || nodes.is_some_and(is_there))
+        };
+        let Some(equal) = gangs.next(is_in_reach) else { break };
+        if !may_request(input, equal.first, plan) {
+            continue;
+        }
+
+        let mut per_node = u64::from(elements_per_node(pool.capacity(), &equal.need));
+        if let Some(constraints) = &unplaced.constraints {
+            per_node = per_node.min(constraints.count_spare_fits_on_new_node(equal.need).into());
+        }
+        if per_node == 0 {
+            continue;
+        }
+
+        // Each of these gangs takes free places first, then nodes that are coming, and requests the rest.
+        let members = u64::from(equal.members);
+        let mut free = count_free_places(view, unplaced, &booked, equal).saturating_sub(used);
+        let correction = corrections.find(equal);
+        for _ in 0..equal.count.min(correction.max_gangs) {
+            let on_empty_nodes = members.div_ceil(per_node);
+            let missing = (members.saturating_sub(free).div_ceil(per_node) + correction.extra_nodes)
+                .min(on_empty_nodes);
+            let taken = missing.min(supply.coming);
+            let requested = missing - taken;
+            let is_granted = requested <= supply.growth;
+            let is_allowed = requested <= supply.open.min(max_batch)
+                && (is_granted || correction.extra_nodes == 0)
+                && equal.members <= supply.limit.of(input.state, equal.first);
+            if !is_allowed || requests >= GANGS_PER_PASS {
+                break;
+            }
+            requests += usize::from(requested > 0);
+            let may_need_more = missing < on_empty_nodes;
+            batches.push(GangBatch {
+                gangs: equal,
+                nodes: requested,
+                is_granted,
+                may_need_more,
+                claimant: None,
+            });
+
+            // A batch beyond the current quota may be refused, so it takes nothing from later gangs.
+            if !is_granted {
+                unmet += requested;
+                smallest_unmet = smallest_unmet.min(requested);
+                break;
+            }
+
+            used += members.min(free);
+            free = free.saturating_sub(members);
+            supply.coming -= taken;
+            supply.open -= requested;
+            supply.growth -= requested;
+            supply.limit.take(equal.first, equal.members);
+            gangs.charge(equal.first);
+        }
+    }
+
+    plan.steps += gangs.steps;
+    batches
+}
+
+/// Returns how many members of `gangs` can use the pool's free capacity. `booked` has the pool's bookings, but no
+/// reservations.
+fn count_free_places(
+    view: PoolInPass<'_>,
+    unplaced: &Unplaced<'_>,
+    booked: &PoolTimeline,
+    gangs: EqualGangs,
+) -> u64 {
+    let input = view.input;
+    let EqualGangs { first, need, .. } = gangs;
+    let mut hosts = view.nodes.pool(view.id).map(|nodes| nodes.hosts(&need)).unwrap_or_default();
+
+    if (!booked.bookings.is_empty() || input.state.separates_users(view.id))
+        && let Some(demand) = must_exist(input.state.run(first)).map(Run::demand)
+    {
+        hosts = booked.narrow_hosts(view, &Eligibility::new(first, &demand), &demand, &hosts);
+    }
+    if let Some(constraints) = &unplaced.constraints {
+        hosts = constraints.trim_hosts(first, need, hosts);
+    }
+    hosts.retain(|(node, _)| !input.silent.contains(node) && !input.state.is_agent_too_old(*node, first));
+
+    hosts.iter().map(|(_, members)| u64::from(*members)).sum()
+}
+
+/// Returns the number of nodes that the pool requests for a gang whose free nodes are enough, but too far apart. A new
+/// node may be near enough to some of them. Such nodes come only from free quota.
+fn count_extra_nodes(
+    input: &PlanInput<'_>,
+    gang: ScatteredGang,
+    supply: &mut NodeSupply,
+    plan: &mut Plan,
+) -> u64 {
+    if gang.members > supply.limit.of(input.state, gang.run) || !may_request(input, gang.run, plan) {
+        return 0;
+    }
+    let taken = gang.shortfall.min(supply.coming);
+    let requested = (gang.shortfall - taken).min(supply.open).min(supply.growth);
+    supply.coming -= taken;
+    supply.open -= requested;
+    supply.limit.take(gang.run, if requested > 0 { gang.members } else { 0 });
+    requested
+}
+
+/// Returns `true` if nodes may be requested for `gang` now, and otherwise schedules a pass for when they may. A gang
+/// that could not get all its nodes is not retried immediately.
+fn may_request(input: &PlanInput<'_>, gang: RunId, plan: &mut Plan) -> bool {
+    let at = input.state.run(gang).map_or(Millis::default(), Run::gang_at);
+    if at > input.now {
+        plan.look_again_at(at);
+    }
+    at <= input.now
+}

@@ -1,0 +1,222 @@
+//! Tries a decision on a fork of the cluster, with the real `apply` and the real placement.
+//!
+//! A move, a change of partition and a gang's rental all count on a start that is not part of the pass. A trial makes the
+//! decision on a fork, lets the requested nodes boot at once, and places the pool's runs. It needs no model of the next
+//! pass, so it knows every rule that placement has. The decision stands only if its run starts, and a
+//! [claim](crate::state::claims) then keeps that start.
+
+use super::bookings::list_planned;
+use super::pass::{Plan, PlanInput};
+use super::placement::constraints::PoolConstraints;
+use super::placement::eligibility::Eligibility;
+use super::placement::place::{PoolPlacement, QueuedPool};
+use super::placement::running_limit::RunningLimits;
+use super::placement::timeline::PoolInPass;
+use super::placement::unplaced::Unplaced;
+use super::scaling::pool_growth::Growth;
+use super::{PassDepth, PlanningPass};
+use crate::command::{Command, Entry, Observation, Place, PlanCommand};
+use crate::demand::Demand;
+use crate::ids::{NodeId, PoolId, RunId};
+use crate::index::{Index, Queue};
+use crate::state::State;
+use crate::state::apply::{Changes, IndexUpdate};
+use std::collections::BTreeSet;
+
+/// The maximum number of passes in which a pool may come to rest. A start on a claim or in a booking ends a pass.
+const MAX_PASSES: usize = 8;
+
+/// The cluster as it will be once the decisions of a pass have taken effect.
+#[derive(Clone)]
+pub(super) struct Trial<'a> {
+    /// The input of the real pass.
+    input: &'a PlanInput<'a>,
+    state: State,
+    index: Index,
+    over_quota: BTreeSet<NodeId>,
+}
+
+impl<'a> Trial<'a> {
+    /// Forks the cluster, and applies the commands of `plan` whose position `is_included` selects. `queues` is an
+    /// index without nodes.
+    pub(super) fn new(
+        input: &'a PlanInput<'a>,
+        queues: Index,
+        plan: &Plan,
+        is_included: &dyn Fn(usize) -> bool,
+    ) -> Trial<'a> {
+        let index = queues.with_nodes(input.state);
+        let mut trial =
+            Trial { input, state: input.state.fork(), index, over_quota: plan.over_quota.clone() };
+
+        let included = plan.commands.iter().enumerate().filter(|(at, _)| is_included(*at));
+        let planned = included.map(|(_, command)| Command::Plan(command.clone()));
+        let requested =
+            plan.requests.iter().map(|command| Command::Client { key: None, command: command.clone() });
+        trial.apply_entry(planned.chain(requested).collect());
+        trial
+    }
+
+    pub(super) fn state(&self) -> &State {
+        &self.state
+    }
+
+    pub(super) fn count_idle_nodes(&self, pool: PoolId) -> u64 {
+        self.index.pool_nodes(pool).map_or(0, |nodes| nodes.idle().len() as u64)
+    }
+
+    pub(super) fn apply(&mut self, commands: Vec<PlanCommand>) -> Changes {
+        self.apply_entry(commands.into_iter().map(Command::Plan).collect())
+    }
+
+    fn apply_entry(&mut self, commands: Vec<Command>) -> Changes {
+        let changes = self.apply_to_state(commands);
+        for update in &changes.touched {
+            self.index.refresh(*update, &self.state);
+        }
+        changes
+    }
+
+    fn apply_to_state(&mut self, commands: Vec<Command>) -> Changes {
+        let entry = Entry { now: self.input.now, wall: self.input.wall, commands };
+        self.state.apply(self.state.applied() + 1, &entry)
+    }
+
+    /// Makes the requested nodes of `pool` ready. They confine runs no better than the pool's other nodes.
+    pub(super) fn boot_nodes(&mut self, pool: PoolId) {
+        let unconfined = self.state.list_unconfined_nodes(pool).next();
+        let isolation = unconfined.map(|node| self.state.reported_isolation(node));
+
+        let mut reports = Vec::new();
+        for (_, node) in self.index.pool_nodes(pool).into_iter().flat_map(|nodes| nodes.coming()) {
+            reports.extend(isolation.map(|isolation| Observation::IsolationReported { node, isolation }));
+            reports.push(Observation::NodeReady { node, incarnation: 1 });
+        }
+        if !reports.is_empty() {
+            self.apply_entry(reports.into_iter().map(Command::Observed).collect());
+        }
+    }
+
+    /// Requests `count` nodes for `pool`, and makes them ready. Returns `None` if the pool may not have them.
+    pub(super) fn rent(&mut self, pool: PoolId, count: u64) -> Option<Vec<NodeId>> {
+        let mut nodes = Vec::new();
+        if count > 0 {
+            let count = u32::try_from(count).ok()?;
+            nodes = self.apply(vec![PlanCommand::RequestNodes { pool, count }]).provision;
+        }
+        self.boot_nodes(pool);
+        (nodes.len() as u64 == count).then_some(nodes)
+    }
+
+    /// Starts the runs of `pool` that fit, and returns them in order. Returns `None` if the pool does not come to rest.
+    pub(super) fn settle(&mut self, pool: PoolId) -> Option<Vec<RunId>> {
+        let mut started = Vec::new();
+        for _ in 0..MAX_PASSES {
+            let plan = self.place(pool, None, |_, _, plan| plan)?;
+            started.extend(plan.list_starts().map(|(run, _)| run));
+            if !plan.commands.is_empty() {
+                self.apply(plan.commands);
+            }
+            if !plan.unfinished.contains(&pool) {
+                return Some(started);
+            }
+        }
+        None
+    }
+
+    /// Returns the places that the runs of `pool` leave for `demand` of the run `id`, whose turn comes after all of theirs.
+    /// Nodes that are ready in the real cluster are preferred.
+    pub(super) fn place_last(&mut self, pool: PoolId, id: RunId, demand: &Demand) -> Option<Vec<Place>> {
+        let real = self.input.state;
+        self.place(pool, Some(id), |view, unplaced, plan| {
+            // Without backfill, no run passes the first one.
+            let has_turn = !plan.unfinished.contains(&pool) && unplaced.head.is_none();
+            if !has_turn || demand.members > unplaced.limit.of(view.input.state, id) {
+                return None;
+            }
+
+            let hosts =
+                Vec::from_iter(view.nodes.pool(pool)?.hosts(&demand.need).into_iter().map(|(node, _)| node));
+            let is_ready = |node: &NodeId| real.node(*node).is_some_and(|node| node.is_ready());
+            let ready = Vec::from_iter(hosts.iter().copied().filter(is_ready));
+
+            let scenario = unplaced.to_scenario(view);
+            let who = Eligibility::new(id, demand);
+            scenario.fit(who, demand, &ready).or_else(|_| scenario.fit(who, demand, &hosts)).ok()
+        })?
+    }
+
+    /// Returns the places of the run `id` if it moves to `pool`, which rents `new_nodes` for it. The trial stays as it was.
+    pub(super) fn try_move(&mut self, id: RunId, pool: PoolId, new_nodes: u64) -> Option<Vec<Place>> {
+        let before = self.state.fork();
+        let rented = self.rent(pool, new_nodes);
+
+        // The index does not learn of the move, so the run is not part of the pool's queue.
+        self.apply_to_state(vec![Command::Plan(PlanCommand::Move { run: id, pool })]);
+        let demand = self.state.run(id).filter(|run| run.pool == pool).map(|run| run.demand());
+        let places =
+            demand.filter(|_| rented.is_some()).and_then(|demand| self.place_last(pool, id, &demand));
+
+        self.state = before;
+        for node in rented.into_iter().flatten() {
+            self.index.refresh(IndexUpdate::Node(node), &self.state);
+        }
+        places
+    }
+
+    /// Returns the starts and stops of the pool of the run `id` if that changes to `partition`. The trial stays as it was.
+    pub(super) fn try_partition(&mut self, id: RunId, partition: &str) -> Option<Plan> {
+        let before = self.state.fork();
+        self.apply(vec![PlanCommand::SwitchPartition { run: id, partition: partition.to_owned() }]);
+        let run = self.state.run(id)?;
+        let (pool, demand) = (run.pool, run.demand());
+
+        let mut plan = None;
+        if self.state.settings(id).and_then(|settings| settings.find_partition()) == Some(partition) {
+            let input = PlanInput { state: &self.state, ..*self.input };
+            let mut pass = PlanningPass::new(&input, PassDepth::StartsAndStops);
+            pass.plan.over_quota.clone_from(&self.over_quota);
+            pass.plan_pool(pool, &mut self.index, &mut RunningLimits::default());
+            self.index.undo(pass.taken);
+            plan = Some(pass.plan);
+        }
+
+        self.state = before;
+        self.index.refresh(IndexUpdate::Settings(id, demand), &self.state);
+        plan
+    }
+
+    /// Places the runs of the pool `id` without applying the starts, and returns what `read` makes of the result.
+    fn place<T>(
+        &mut self,
+        id: PoolId,
+        latecomer: Option<RunId>,
+        read: impl FnOnce(PoolInPass<'_>, &Unplaced<'_>, Plan) -> T,
+    ) -> Option<T> {
+        let input = &PlanInput { state: &self.state, ..*self.input };
+        let pool = input.state.pool(id).filter(|pool| !pool.deleting)?;
+        let mut plan = Plan { over_quota: self.over_quota.clone(), ..Plan::default() };
+        let mut growth = Growth::of(input);
+        let mut limits = RunningLimits::default();
+        let limit = limits.of(input, &self.index, &mut growth, pool.workspace, &plan.over_quota);
+
+        let empty_queue = Queue::default();
+        let (queues, nodes) = self.index.parts_mut();
+        let queued = QueuedPool {
+            id,
+            pool,
+            queue: queues.get(&id).unwrap_or(&empty_queue),
+            growth: u32::try_from(growth.nodes(id, pool)).unwrap_or(u32::MAX),
+            constraints: PoolConstraints::find(input, id, &growth.quota),
+            bookings: list_planned(input, id),
+        };
+        let mut taken = Vec::new();
+        let mut unplaced =
+            PoolPlacement::new(input, queued, nodes, &mut taken, limit).place(&[], latecomer, &mut plan);
+        unplaced.limit = *limit;
+
+        let result = read(PoolInPass { input, id, pool, nodes }, &unplaced, plan);
+        nodes.undo(taken);
+        Some(result)
+    }
+}
