@@ -31,6 +31,13 @@ def test_nested_calls_become_child_runs_with_their_own_options(client, whole_poo
     assert [run["name"] for run in client.request("GET", "/runs/driver/tree")["items"]] == ["trainers"]
 
 
+def test_a_child_whose_code_is_not_on_the_node_is_refused(whole_pool):
+    child = whole_pool(abs).options(code="elsewhere")
+    with pytest.raises(tidegate.UsageError, match="not on this node"):
+        whole_pool(lambda: child.remote(-1)).remote()
+    assert whole_pool(lambda: child.options(code=None).remote(-1)).remote() == 1
+
+
 def test_waiting_for_nested_calls_does_not_deadlock_on_a_full_pool(whole_pool):
     @whole_pool
     def count(depth):

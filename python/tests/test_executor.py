@@ -115,16 +115,25 @@ def test_a_memmap_argument_is_a_read_only_copy(client, caplog):
     assert caplog.text.count("copy of the memmap") == 1
 
 
-def test_calls_get_different_random_numbers_and_a_copied_generator_warns(client, caplog):
+def test_calls_get_different_random_numbers(client):
     draws = [random.random, random.gauss, numpy.random.rand]
-    seeded = numpy.random.default_rng(1)
     with tidegate.Executor(1, pool="functions") as executor:
         drawn = executor.map(lambda _: [draws[0](), draws[1](0, 1), draws[2]()], range(5))
         assert len({number for numbers in drawn for number in numbers}) == 15
         assert executor.submit(random.Random.random, random.Random(1)).result() == random.Random(1).random()
-        assert "random generator" not in caplog.text
-        assert len({executor.submit(lambda: seeded.random()).result() for _ in range(2)}) == 1
-    assert caplog.text.count("random generator in the variable `seeded`") == 1
+
+
+@pytest.mark.parametrize("create", [random.Random, numpy.random.default_rng, numpy.random.RandomState])
+def test_a_generator_of_the_function_gives_each_call_its_own_repeatable_numbers(client, create):
+    def draw(executor):
+        seeded = create(1)
+        return list(executor.map(lambda _: seeded.random(), range(4)))
+
+    with tidegate.Executor(1, pool="functions") as executor:
+        drawn = draw(executor)
+        assert drawn[0] == create(1).random()
+        assert len(set(drawn)) == 4
+        assert draw(executor) == drawn
 
 
 def test_prefetched_calls_can_be_cancelled(client, folder):

@@ -7,11 +7,11 @@ from typing import Any, cast
 
 from .._lending import Wait, lender
 from ..client import Client
+from ..errors import UsageError
 from ..run import Run
 from . import modules
 from .inside import Here
 from .jobs import CallOptions
-from .settings import warn_once
 
 
 def is_in_run() -> bool:
@@ -42,10 +42,10 @@ class ParentClient(Client):
         if environment and (copy := modules.copy_of_environment(environment)):
             given["environment"] = copy
         elif environment and modules.is_environment_path(environment) and not os.path.exists(environment):
-            _warn_of_missing("environment", os.fspath(given.pop("environment")))
+            raise _build_missing_error("environment", os.fspath(environment))
         if code and not os.path.isdir(code):
-            _warn_of_missing("code", os.fspath(given.pop("code")))
-        elif code and "code" in self._job and os.path.samefile(code, "."):
+            raise _build_missing_error("code", os.fspath(code))
+        if code and "code" in self._job and os.path.samefile(code, "."):
             # The working directory has the logs and outputs of this run by now.
             del given["code"]
         keys: dict[str, Any] = {key: self._job[key] for key in ("code", "environment") if key in self._job and not given.get(key)}
@@ -71,5 +71,7 @@ def note_poll(run: Run) -> None:
         lender.note_poll(run._describe_wait(False))
 
 
-def _warn_of_missing(option: str, path: str) -> None:
-    warn_once(f"{option}={path!r} is not on this node, so the call gets the {option} of its caller; add it to the caller's `code`")
+def _build_missing_error(option: str, path: str) -> UsageError:
+    return UsageError(
+        f"{option}={path!r} is not on this node; add it to the caller's `code`, or pass `.options({option}=None)` for the caller's {option}"
+    )

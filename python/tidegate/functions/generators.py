@@ -1,4 +1,4 @@
-"""The global random generators of Python, NumPy and PyTorch, and the states that calls get of those that the program has seeded.
+"""The states that calls get of random generators: the seeded global ones of Python, NumPy and PyTorch, and those in a function.
 
 Calls that all began with the caller's state would all draw the same numbers, which local calls would not. So only the first call
 after a seeding gets that state. The others get seeds that derive from it.
@@ -12,7 +12,7 @@ import pickle
 import random
 import sys
 import threading
-from collections.abc import Mapping
+from collections.abc import Iterable, Mapping, Sequence
 from typing import Any
 
 #: By library: the state of its generator, or a seed for it.
@@ -165,6 +165,12 @@ loaded: dict[str, Generator] = {}
 _pending: dict[str, bytes | int] = {}
 _lock = threading.Lock()
 
+#: The entry of `Seeds` for the generators that a function brings along.
+OWN = "own"
+_MAX_REMEMBERED = 1000
+#: By their ids and states: such generators, which keeps the ids taken, and the keys of the calls that have got them.
+_sent: dict[tuple[tuple[int, ...], bytes], tuple[Sequence[object], str | int, "itertools.count[int]"]] = {}
+
 
 def note_library(library: str) -> None:
     """Is called when the import of a library ends."""
@@ -174,17 +180,56 @@ def note_library(library: str) -> None:
             loaded[library].seed(_pending.pop(library))
 
 
-def choose_seeds(key: str | None = None) -> Seeds:
-    """The seeds of a new call. One that must equal an earlier submission of it, as a step, has a `key`."""
+def choose_seeds(key: str | None = None, own: Sequence[object] = ()) -> Seeds:
+    """The seeds of a new call, whose function has the generators `own`.
+
+    One that must equal an earlier submission of it, as a step, has a `key`.
+    """
     with _lock:
-        return {library: it.choose_seed(key) for library, it in sorted(loaded.items()) if it.count_seedings()}
+        seeds = {library: it.choose_seed(key) for library, it in sorted(loaded.items()) if it.count_seedings()}
+        if own and (seed := _choose_own_seed(own, key)):
+            seeds[OWN] = seed
+        return seeds
+
+
+def _choose_own_seed(own: Sequence[object], key: str | None) -> bytes | None:
+    """Nothing for the first call that gets these generators in this state, since that call draws what a local one would."""
+    state = tuple(map(id, own)), hashlib.sha256(b"".join(map(_read_own, own))).digest()
+    _, first, numbers = _sent[state] = _sent.pop(state, (own, key or 0, itertools.count()))
+    if len(_sent) > _MAX_REMEMBERED:
+        del _sent[next(iter(_sent))]
+    call = key or next(numbers)
+    return None if call == first else repr(call).encode()
+
+
+def _read_own(generator: Any) -> bytes:
+    if hasattr(generator, "manual_seed"):
+        return bytes(generator.get_state().tolist())
+    if hasattr(generator, "bit_generator"):
+        return pickle.dumps(generator.bit_generator.state)
+    return pickle.dumps(generator.getstate() if hasattr(generator, "getstate") else generator.get_state(legacy=False))
+
+
+def seed_own(own: Iterable[Any], call: bytes | int) -> None:
+    """On a node, gives each of a function's generators a stream that derives from its state and from the call."""
+    for generator in own:
+        seed = int.from_bytes(hashlib.sha256(_read_own(generator) + repr(call).encode()).digest()[:8], "little")
+        if hasattr(generator, "manual_seed"):
+            generator.manual_seed(seed)
+        elif hasattr(generator, "bit_generator"):
+            generator.bit_generator.state = type(generator.bit_generator)(seed).state
+        elif hasattr(generator, "getstate"):
+            generator.seed(seed)
+        else:
+            bits = getattr(sys.modules["numpy.random"], generator.get_state(legacy=False)["bit_generator"])
+            generator.set_state({**bits(seed).state, "has_gauss": 0, "gauss": 0.0})
 
 
 def write_seeds(seeds: Seeds) -> None:
     for library, seed in seeds.items():
         if library in loaded:
             loaded[library].seed(seed)
-        else:
+        elif library != OWN:
             _pending[library] = seed
 
 

@@ -25,7 +25,7 @@ from .imports import leftovers, sharing, watch_lookups
 from .inside import BUNDLED, RUNTIME, Here, awaited
 from .lookups import lookups
 from .misses import Expected, Miss
-from .pickling import FunctionObjects, PartReader, name_of, unpack
+from .pickling import FunctionObjects, PartReader, list_generators, name_of, unpack
 from .process import baseline
 from .script import Script
 from .stage import Stage
@@ -175,6 +175,8 @@ class Caller:
         shared = FunctionObjects()
         function = unpack(function, self._read_part, items, shared=shared)
         self._name = name_of(function)
+        if generators.OWN in seeds:
+            generators.seed_own(list_generators(shared), seeds[generators.OWN])
         objects = [(module, name, shared.memo[at]) for module, name, at in aliases[0]] if aliases[0] else []
         results = [unpack(result, self._read_part, items) for result in results] if results else []
         args, kwargs = unpack(arguments, self._read_part, items, results, shared)

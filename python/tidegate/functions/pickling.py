@@ -156,18 +156,6 @@ def _loaded(module: str, name: str) -> Any:
     return getattr(sys.modules.get(module), name, None)
 
 
-@functools.cache
-def _warn_of_generator(function: str, holder: str) -> None:
-    from .._program import log
-
-    log.warning(
-        "each call of %s gets a copy of the random generator in %s, so all draw the same numbers from it; "
-        "create the generator inside the function, from a seed that you pass as an argument",
-        function,
-        holder,
-    )
-
-
 @functools.lru_cache(maxsize=4096)
 def _list_imports(code: CodeType) -> list[str]:
     names = [step.argval for step in dis.get_instructions(code) if step.opname == "IMPORT_NAME"]
@@ -365,6 +353,13 @@ def unpack(
     return value
 
 
+def list_generators(shared: FunctionObjects) -> list[object]:
+    """The copies of random generators in a function that was just unpacked."""
+    of_libraries = [_loaded(module, name) for module, name in _GLOBAL_GENERATORS]
+    found = {id(item): item for item in shared.memo.values() if is_generator(type(item))}
+    return [item for item in found.values() if not any(item is other for other in of_libraries)]
+
+
 def name_of(function: object) -> str:
     return str(getattr(function, "__name__", type(function).__name__))
 
@@ -405,10 +400,9 @@ def pack_function(function: object, kind: Any = None, along: Sequence[object] = 
         raise _build_pickling_error(error, function, _list_variables(function), kind) from error
     if packed.futures:
         raise pickle.PicklingError(f"{name_of(function)} refers to a future; pass it as an argument, and it becomes its result")
-    # A batch of joblib also holds the arguments of its calls, which may each have a generator of their own.
-    if packed.generators and type(function) is not _loaded("joblib.parallel", "BatchedCalls"):
-        holders = (name for name, value in _list_variables(function) if value is packed.generators[0])
-        _warn_of_generator(name_of(function), next(holders, "its variables"))
+    # A batch of joblib also holds the arguments of its calls, and a generator among those arrives as it is.
+    if type(function) is _loaded("joblib.parallel", "BatchedCalls"):
+        packed.generators.clear()
     if packed.parts and packed.size > FUNCTION_LIMIT:
         sizes = [(Packed(value, kind).size, name) for name, value in _list_variables(function)]
         size, name = max(sizes, default=(packed.size, "its state"))
@@ -464,7 +458,7 @@ class Request:
         pickled = arguments.pickled if arguments else (pickle.dumps((args, kwargs), 5), [])
         self._fields = snapshot[0].digest if snapshot else "", aliases, packed.pickled, pickled
         self._settings = read_settings()
-        self._seeds = choose_seeds(key)
+        self._seeds = choose_seeds(key, packed.generators)
 
     def take_seeds(self, discarded: "Request") -> None:
         self._seeds = discarded._seeds

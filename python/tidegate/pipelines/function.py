@@ -219,6 +219,8 @@ def add_call(graph: Graph, function: Any, options: Mapping[str, Any], args: Any,
     call = inspect.BoundArguments(signature, cast(Any, given))
     whole = functools.update_wrapper(functools.partial(function, *call.args, **call.kwargs), function, ["__name__"], ())
     packed = pack_function(whole, functools.partial(_StepPickler, graph, names, inputs, needs, paths))
+    # These include the step's arguments, and its reuse must not depend on which steps were built before it.
+    packed.generators.clear()
     parts = {"start": _start_script(cast(CallOptions, options)), "runtime": _runtime()}
     needs |= packed.needs
     parts |= _take_snapshot(needs, options, paths)
