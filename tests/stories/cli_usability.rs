@@ -11,6 +11,7 @@ mod inspecting_runs;
 mod listing_files;
 mod plain_disk;
 mod project_defaults;
+mod refusals;
 mod restart_arguments;
 mod round_trips;
 mod run_files;

@@ -199,9 +199,12 @@ fn the_server_reads_a_folder_datastore_but_never_deletes_its_files() -> Result<(
     fs::write(files.join("set/b"), "two")?;
     assert_eq!(run_stdout(&cluster, &register)?, "set:2\n");
     assert_refused(&cluster, &format!("{register}s"), "nothing is there")?;
-    for (line, has_changed) in [("data cp azureml:set:1 old", true), ("data cp azureml:set:2 down", false)] {
-        assert_eq!(run_line(&cluster, line)?.succeeded()?.stderr.contains("have changed since"), has_changed);
+    assert_refused(&cluster, "data cp azureml:set:1 old", "have changed since")?;
+    for _ in 0..2 {
+        run_stdout(&cluster, "data cp azureml:set:2 down")?;
     }
+    home.write("down/b", "owt")?;
+    assert_refused(&cluster, "data cp azureml:set:2 down", "exists already")?;
     assert_eq!(fs::read_to_string(home.path().join("down/deep/a"))?, "one");
     std::os::unix::fs::symlink(folder.path(), files.join("out"))?;
     assert_refused(&cluster, &format!("data cp {disk}/out/server.toml -"), "is in no directory that")?;
@@ -243,7 +246,7 @@ fn steps_pass_an_output_through_a_datastore() -> Result<()> {
         run_stdout(&cluster, "submit job.yml --stream --input d=azureml://jobs/p-a/outputs/o")?,
         "made\n"
     );
-    let again = "submit p.yml --dry-run --set jobs.a.outputs.o.path=azureml://datastores/disk/paths/p-a";
+    let again = "submit p.yml --dry-run --set jobs.a.outputs.o.path=azureml://datastores/disk/paths/fixed";
     assert!(run_stdout(&cluster, again)?.contains("it writes its output `o` to a datastore"));
     each_trial_has_its_own_folder(&cluster, &files)
 }

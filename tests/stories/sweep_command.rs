@@ -178,7 +178,7 @@ fn errors_of_sweep_and_automl_suggest_a_fix() -> Result<()> {
 }
 
 #[test]
-fn a_diverged_trial_is_reported_and_loses_when_scored_by_its_last_value() -> Result<()> {
+fn a_diverged_trial_loses_however_good_it_was() -> Result<()> {
     let cluster = TestCluster::up()?;
     let script = r#"case $1 in "[64,32]") set 0.1 nan;; "(8,4)") set 0.2 0.3;; *) exit 1;; esac
         tidegate metric loss=$1 --step 1 && tidegate metric loss=$2 --step 2"#;
@@ -187,8 +187,9 @@ fn a_diverged_trial_is_reported_and_loses_when_scored_by_its_last_value() -> Res
         run_line(&cluster, &format!("sweep {options} --minimize loss -- sh layers.sh {{[64,32],(8,4)}}"))?
             .succeeded()
     };
-    for output in [sweep("-n s")?, run_line(&cluster, "run best s")?, run_line(&cluster, "run download s")?] {
-        ensure!(output.stderr.contains("s-1 has diverged: its last loss is NaN"), "{output}");
+    for options in ["-n s", "-n u --stop median --good-enough 0.15 --max-concurrent 1"] {
+        let ran = sweep(options)?;
+        ensure!(ran.stderr.contains("-2 with loss 0.2; trials: 2 completed"), "{ran}");
     }
     // With a stopping policy the leader reads whole metric curves. The first trial passed the target before it
     // diverged, and must still lose.

@@ -102,7 +102,7 @@ pub(crate) fn begin_from(
     // The files of the named run take the place of the home, which `--like` has copied from a session.
     job.tidegate.home = None;
     if is_session(&run) {
-        note_session_files(client, name, job)?;
+        check_session_files(client, name, job)?;
     }
     // A program that saved in its project would not find the checkpoint anywhere else.
     if job.tidegate.checkpoint_dir.is_none() && !job.program.is_session() {
@@ -118,12 +118,13 @@ pub(crate) fn is_session(run: &RunDetails) -> bool {
     run.job["command"].as_str().is_some_and(|command| JobProgram::from_command(command).is_session())
 }
 
-/// Says what a user should know who starts `job` from the files of the session `name`.
-fn note_session_files(client: &Client, name: &str, job: &CommandJob) -> Result<(), CliError> {
+/// Checks that `job` would keep the files of the session `name` private, and prints the notes about them.
+fn check_session_files(client: &Client, name: &str, job: &CommandJob) -> Result<(), CliError> {
     if !job.program.is_session() {
-        note(format_args!(
-            "warning: all files of session {name} become this run's checkpoint, which every reader of the workspace can download"
-        ));
+        return Err(CliError::Usage(format!(
+            "the files of session {name} are private, but every reader of the workspace can download a run's checkpoint; name \
+             those that the run needs with `--include PATH=checkpoint:{name}/PATH`"
+        )));
     }
     for text in client.list_saves(name, None)?.notes {
         note(format_args!("warning: of session {name}, {text}"));

@@ -7,6 +7,7 @@ mod batch_ai;
 pub(crate) mod capacity;
 pub(crate) mod checkpoint;
 pub(crate) mod cluster;
+mod command_faults;
 pub(crate) mod completions;
 pub(crate) mod convert;
 pub(crate) mod internal;

@@ -6,6 +6,7 @@ mod starting;
 
 pub(crate) use starting::StartingFiles;
 
+use crate::error::CliError;
 use crate::follow::trials::resolve_to_one_run;
 use serde_json::Value;
 use std::path::{Component, Path};
@@ -40,9 +41,14 @@ pub(crate) fn fetch_best_trial(client: &Client, run: &RunDetails) -> Result<Opti
     resolve_to_one_run(client, run)?.map(|trial| client.run(&trial, None)).transpose()
 }
 
-/// Returns a warning if `run` has deleted more files than its list of them has.
-pub(crate) fn describe_unlisted_deletions(run: &str, view: &WorkdirView) -> Option<String> {
-    let more = view.deleted.unlisted;
-    (more > 0)
-        .then(|| format!("warning: run {run} deleted {more} more files than it could record, and those stay"))
+/// Fails if `run` has deleted more files than its list of them has. Its result cannot be laid over a project then,
+/// because the others would stay.
+pub(crate) fn check_deletions(run: &str, view: &WorkdirView) -> Result<(), CliError> {
+    match view.deleted.unlisted {
+        0 => Ok(()),
+        more => Err(CliError::Usage(format!(
+            "run {run} has deleted {more} more files than it could record, so your copies of them would be mixed with its \
+             result; fetch that into a new directory with `tidegate download {run}`, and copy what you want"
+        ))),
+    }
 }

@@ -1,4 +1,4 @@
-//! Warns of the limits that will affect a job although they do not refuse it.
+//! Describes the limits that will affect a job although the core accepts it.
 
 use super::State;
 use super::quota::Now;
@@ -17,31 +17,41 @@ impl State {
         !self.pool_options.is_empty() || !self.run_quota.is_empty()
     }
 
-    /// Lists the warnings for submitting `job` to the pool `id` at `now`. `preparation` is the time limit that the job
-    /// states for its preparation.
-    pub fn list_limit_warnings(
+    /// Describes a time that `job` states, and that the pool `id` would shorten. `preparation` is the time limit that the
+    /// job states for its preparation.
+    pub fn find_exceeded_bound(
         &self,
         id: PoolId,
-        mut job: Submit,
+        job: &Submit,
         preparation: Option<Millis>,
-        now: Now,
-    ) -> Vec<String> {
-        let (asked, mut warnings) = (job.grace, Vec::new());
+    ) -> Option<String> {
+        let mut bounded = job.clone();
+        self.apply_run_rules(id, &mut bounded).ok()?;
+        let name = &self.pool(id)?.settings.name;
+        if bounded.grace < job.grace {
+            let (bound, asked) = (format_exact(bounded.grace.0), format_exact(job.grace.0));
+            return Some(format!(
+                "pool {name} allows a grace period of at most {bound}, and the job asks for {asked}; lower `grace_period`"
+            ));
+        }
+        let max = self.find_max_time(id, &bounded).filter(|max| preparation > Some(*max))?;
+        Some(format!("pool {name} stops `prepare` after {}; lower `prepare_timeout`", format_exact(max.0)))
+    }
+
+    /// Returns the longest time limit that the pool `id` allows `job`.
+    fn find_max_time(&self, id: PoolId, job: &Submit) -> Option<Millis> {
+        let owner = job.settings.owner.as_deref().unwrap_or(SERVER_USER);
+        self.find_job_rules(id, job).limits.time.filter(|_| !self.is_exempt(owner, &job.workspace))
+    }
+
+    /// Lists the warnings for submitting `job` to the pool `id` at `now`.
+    pub fn list_limit_warnings(&self, id: PoolId, mut job: Submit, now: Now) -> Vec<String> {
+        let mut warnings = Vec::new();
         // A job that breaks a rule gets a refusal instead.
         let is_accepted = self.apply_run_rules(id, &mut job).is_ok();
         let Some(pool) = self.pool(id).filter(|_| is_accepted) else { return warnings };
         let (name, owner) = (&pool.settings.name, job.settings.owner.as_deref().unwrap_or(SERVER_USER));
-        if job.grace < asked {
-            let (bound, asked) = (format_exact(job.grace.0), format_exact(asked.0));
-            warnings.push(format!("pool {name} allows a grace period of at most {bound}, so the run gets that instead of {asked}"));
-        }
-        let max = self.find_job_rules(id, &job).limits.time;
-        let max = max.filter(|_| !self.is_exempt(owner, &job.workspace));
-        if let Some(max) = max.filter(|max| preparation > Some(*max)).map(|max| format_exact(max.0)) {
-            warnings.push(format!(
-                "pool {name} stops `prepare` after {max}, although `prepare_timeout` is longer"
-            ));
-        }
+        let max = self.find_max_time(id, &job);
         let is_shorter =
             job.scheduling.expected_time.is_some_and(|time| Some(time) < job.settings.find_time_limit());
         if let Some(left) = max.and(self.find_overrun_penalty(id, owner, now.time)).filter(|_| is_shorter) {

@@ -49,10 +49,11 @@ impl Curve {
         self.0.last()?.best
     }
 
-    /// Returns the value by which the trial is ranked, or `None` if that value is not finite.
+    /// Returns the value by which the trial is ranked, or `None` if the trial has diverged: then the weights that
+    /// it has saved last are worthless, however good it was before.
     pub fn score(&self, score: TrialScore) -> Option<f64> {
         match score {
-            TrialScore::Best => self.best(),
+            TrialScore::Best => self.last().and(self.best()),
             TrialScore::Last => self.last(),
         }
     }

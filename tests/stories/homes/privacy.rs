@@ -42,6 +42,9 @@ fn a_colleague_gets_no_file_of_a_session_or_a_home() -> Result<()> {
         ensure!(refused.stderr.contains("operators"), "{refused}");
         ensure!(refused.succeeded().is_err(), "{line}");
     }
+    let published = ann.run("submit --from-checkpoint first -- true")?.ended_with(2)?;
+    ensure!(published.stderr.contains("are private"), "{published}");
+    ann.run("submit --include homework=checkpoint:first/homework --dry-run -- true")?.succeeded()?;
     ensure!(ben.run("submit --like second")?.succeeded().is_err(), "a copy of the job names the files");
     ensure!(!ben.run("home list")?.succeeded()?.stdout.contains("ann"));
     let started_from = cluster.run("second")?["job"]["tidegate"]["checkpoints"][0].to_string();

@@ -113,23 +113,41 @@ fn a_run_reports_files_that_changed_in_its_mounted_input() -> Result<()> {
 }
 
 #[test]
-fn a_run_that_would_overwrite_a_data_version_gets_a_warning() -> Result<()> {
+fn a_job_or_schedule_that_would_overwrite_results_is_refused() -> Result<()> {
     let lab = lab("")?;
-    let warning = "the output `out` can change the files of data nightly:1";
-    let is_warned = |name: &str, path: &str| {
-        let job = "command: date > ${{outputs.out}}/day\ncompute: two\nexperiment_name: nights\n".to_owned()
-            + &output(path, "name: nightly");
-        let output =
-            lab.cluster.tidegate(["submit", &lab.cluster.job(&job)?, "--name", name])?.succeeded()?;
-        let report = lab.expect(name, "Completed", &[])?;
-        assert_eq!(output.stderr.contains(warning), report.contains(warning), "{output}{report}");
-        anyhow::Ok(report.contains(warning))
+    let write_job = |path: &str, keys: &str| {
+        let job = "command: date > ${{outputs.out}}/day\ncompute: two\nexperiment_name: nights\n";
+        lab.cluster.job(&(job.to_owned() + &output(path, keys)))
     };
-    assert!(!is_warned("monday", "share/paths/night")?);
-    assert!(!is_warned("monday", "share/paths/night")?, "the same request is the same run");
-    assert!(!is_warned("tuesday", "share/paths/nights/${{name}}")?);
-    assert!(is_warned("wednesday", "share/paths/night")?);
-    Ok(())
+    let submit = |name: &str, path: &str| {
+        lab.cluster.tidegate(["submit", &write_job(path, "name: nightly")?, "--name", name, "--wait"])
+    };
+    let ensure_refused = |result: CommandResult, expected: &str| {
+        ensure!(result.stderr.contains(expected), "{result}");
+        ensure!(result.succeeded().is_err(), "{expected}");
+        Ok(())
+    };
+
+    submit("monday", "share/paths/night")?.succeeded()?;
+    // The same request is the same run.
+    submit("monday", "share/paths/night")?.succeeded()?;
+    submit("tuesday", "share/paths/nights/${{name}}")?.succeeded()?;
+    ensure_refused(submit("wednesday", "share/paths/night")?, "can change the files of data nightly:1")?;
+    ensure_refused(submit("wednesday", "share/paths/nights")?, "can change the files of data nightly:2")?;
+
+    let one_file = write_job("share/paths/table", "type: uri_file")?;
+    ensure_refused(lab.cluster.tidegate(["submit", &one_file, "--count", "2"])?, "this one file")?;
+
+    let schedule = |path: &str| {
+        let job = write_job(path, "name: weekly")?;
+        let keys = format!(
+            "{{name: weekly, trigger: {{type: cron, expression: '0 0 1 1 *'}}, create_job: '{job}'}}"
+        );
+        let file = lab.home.write("schedule.yml", keys)?;
+        lab.cluster.tidegate(["schedule", "apply", &file.display().to_string()])
+    };
+    ensure_refused(schedule("share/paths/week")?, "each run would overwrite")?;
+    schedule("share/paths/weeks/${{name}}")?.succeeded().map(drop)
 }
 
 #[test]

@@ -415,7 +415,7 @@ impl SubmitArgs {
         let as_read = job.clone();
         change::warn_about_replaced_labels(self.keys.find_gpu_model(), &self.require);
         let job = with_labels(with_variables(self.keys.apply(job)?, &self.env)?, &self.require)?;
-        let job = data_inputs::with_inputs(job, &self.input)?;
+        let job = data_inputs::with_inputs(job, &self.input, &self.set)?;
         let mut job = if self.set.is_empty() { job } else { with_changes(&job, &self.set)? };
         job.tidegate.after.extend(self.after.iter().map(|after| after.0.clone()));
         if self.count.is_some() {

@@ -251,6 +251,11 @@ impl PipelineDocument {
         declared.map(|(name, port)| (name.as_str(), port["type"].as_str().unwrap_or_default())).collect()
     }
 
+    /// Returns whether this job comes from [`PipelineDocument::invoke`].
+    pub(crate) fn is_invocation(&self) -> bool {
+        ["endpoint", "deployment"].iter().all(|tag| self.json["tags"][tag].is_string())
+    }
+
     /// Turns the job of a deployment into that of an invocation with `inputs`.
     ///
     /// # Errors

@@ -48,7 +48,7 @@ pub struct ScheduleFile {
     /// The job with its overrides applied, and the folder to which its paths are relative. `None` if `create_job` names
     /// a run.
     pub job: Option<(Document, PathBuf)>,
-    /// Warnings about overrides that have no effect, or whose text YAML has changed.
+    /// Warnings about overrides whose text YAML has changed.
     pub warnings: Vec<SpecError>,
 }
 
@@ -182,10 +182,8 @@ fn read_job(
                 let known =
                     job["inputs"].as_object().into_iter().flat_map(|all| all.keys().map(String::as_str));
                 let near = crate::diagnostics::suggestion::nearest(name, known)
-                    .map(|near| format!("; did you mean `{near}`?"));
-                warnings.push(
-                    input.contradiction(format!("the job has no such input{}", near.unwrap_or_default())),
-                );
+                    .map_or_else(|| "remove it".to_owned(), |near| format!("did you mean `{near}`?"));
+                return Err(input.contradiction(format!("the job has no such input; {near}")));
             }
         }
         let overrides = overrides.iter().filter(|entry| entry.key != "job").cloned().collect();

@@ -86,8 +86,13 @@ impl EndpointSpec {
         let unused = [
             ("identity", crate::diagnostics::ignored::NO_IDENTITY),
             ("location", "every controller serves the endpoint"),
-            ("public_network_access", "an endpoint is reached wherever the controllers are"),
         ];
+        let mut warnings = without_effect(&fields, &unused);
+        warnings.extend(reading::find_closed_network(
+            &fields,
+            "public_network_access",
+            "an endpoint is reached wherever the controllers are; keep those in a private network, and remove this key",
+        ));
         Ok(EndpointSpec {
             name: fields.text("name")?,
             takes_keys: takes_keys.unwrap_or(true),
@@ -96,7 +101,7 @@ impl EndpointSpec {
             compute: fields.text("compute")?,
             allowed_origins: fields.read("tidegate", parse_allowed_origins)?.unwrap_or_default(),
             keys: root.node.to_json(),
-            warnings: without_effect(&fields, &unused),
+            warnings,
         })
     }
 }

@@ -45,7 +45,7 @@ pub(crate) fn gpu_warning(job: &CommandJob) -> Option<String> {
 pub(crate) fn warn_if_no_gpu(submit: &Submit) -> Option<String> {
     let has_no_gpu = matches!(submit.need, Need::Part(part) if part.gpu_milli == 0);
     (has_no_gpu && !submit.settings.gpus.is_empty()).then(|| {
-        "the run gets no GPU, because `gpu_memory` and `same_gpu_model` do not ask for one; add --gpus or `resources.gpus`"
+        "the run would get no GPU, because `gpu_memory` and `same_gpu_model` do not ask for one; add --gpus or `resources.gpus`"
             .to_owned()
     })
 }

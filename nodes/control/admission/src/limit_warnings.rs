@@ -1,6 +1,8 @@
-//! Warns of the bounds and budgets that will affect a job in its pool.
+//! Checks a job against the bounds of its pool, and warns of the budgets that will affect it.
 
+use crate::error::AdmissionError;
 use crate::once_cache::OnceCache;
+use crate::submissions::Submissions;
 use crate::target_pool::target_pool;
 use std::sync::Arc;
 use tidegate_controller::{Controller, Stopping};
@@ -24,13 +26,14 @@ pub(crate) async fn load_limits(
     known.get((), || controller.read(read)).await
 }
 
-pub(crate) async fn warn_of_limits(
-    controller: &Controller,
+/// Returns the warnings about `job`, unless its pool cannot give it the times that it states.
+pub(crate) async fn check_limits(
+    submissions: &Submissions<'_>,
     known: &KnownLimits,
-    user: &str,
     job: &Submit,
     pinned: &CommandJob,
-) -> Result<Vec<String>, Stopping> {
+) -> Result<Vec<String>, AdmissionError> {
+    let controller = &submissions.admission.controller;
     let Some((state, now)) = load_limits(controller, known).await? else { return Ok(Vec::new()) };
     if job.pool.is_none() && job.scheduling.serverless.is_some() {
         return Ok(Vec::new());
@@ -38,13 +41,16 @@ pub(crate) async fn warn_of_limits(
     let pool = target_pool(&state, &job.workspace, job.pool.as_deref());
     let Some((pool, _)) = pool else { return Ok(Vec::new()) };
     let mut job = job.clone();
-    job.settings.owner = Some(user.to_owned());
+    job.settings.owner = Some(submissions.user.to_owned());
     if pinned.tidegate.grace_period.is_none() {
-        // The user has not asked for the default, so its shortening deserves no warning.
+        // The user has not asked for the default, so the pool may shorten it.
         job.grace = Millis(0);
     }
     let stated = pinned.tidegate.prepare.as_ref().and(pinned.tidegate.prepare_timeout);
     let preparation =
         stated.map(|seconds| if seconds == 0 { Millis::NEVER } else { Millis::seconds(seconds) });
-    Ok(state.list_limit_warnings(pool, job, preparation, now))
+    let exceeded = state.find_exceeded_bound(pool, &job, preparation);
+    let mut warnings = Vec::from_iter(submissions.refuse_if_new("job.tidegate", exceeded)?);
+    warnings.extend(state.list_limit_warnings(pool, job, now));
+    Ok(warnings)
 }

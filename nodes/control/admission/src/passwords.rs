@@ -20,15 +20,15 @@ pub(crate) fn check_job_passwords(job: &CommandJob, body: &[u8]) -> Result<(), A
     if body.contains(&b'*') { check_passwords(&json!(job), "job") } else { Ok(()) }
 }
 
-/// Warns of a password in a URL of the environment. The API masks it, but the uploaded code may still show it.
-pub(crate) fn password_warning(job: &CommandJob) -> Option<String> {
+/// Finds a password in a URL of the environment. The API masks it, but the uploaded code may still show it.
+pub(crate) fn find_exposed_password(job: &CommandJob) -> Option<String> {
     job.code.as_ref()?;
     let environment = json!(job.environment);
     let mut hidden = environment.clone();
     tidegate_spec::hide_passwords_in(&mut hidden);
     (hidden != environment).then(|| {
-        "a URL of the environment has a password. If its file is in `code`, every reader of the workspace can download it; \
-         write `${{secrets.NAME}}` in its place"
+        "a URL of the environment has a password, which every reader of the workspace could download with the code; store it \
+         with `tidegate secret set NAME`, and write `${{secrets.NAME}}` in its place"
             .to_owned()
     })
 }
@@ -38,12 +38,12 @@ mod tests {
     use super::*;
 
     #[test]
-    fn plaintext_index_password_warns_if_the_job_uploads_code() {
+    fn plaintext_index_password_is_found_if_the_job_uploads_code() {
         let job = |password| {
             let environment = json!({"conda_file": format!("https://ann:{password}@index/")});
             CommandJob::from_json(&json!({"command": "x", "code": "c", "environment": environment})).unwrap()
         };
-        assert!(password_warning(&job("plain")).is_some());
-        assert_eq!(password_warning(&job("${{secrets.index}}")), None);
+        assert!(find_exposed_password(&job("plain")).is_some());
+        assert_eq!(find_exposed_password(&job("${{secrets.index}}")), None);
     }
 }

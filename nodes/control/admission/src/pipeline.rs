@@ -129,6 +129,7 @@ impl Submissions<'_> {
             document.compile_until(&mut find, is_cancelled).map_err(AdmissionError::in_job)
         };
         let mut compiled = run_blocking(compile).await?;
+        self.check_compiled(&compiled.warnings)?;
         let mut warnings: Vec<String> = compiled.warnings.iter().map(ToString::to_string).collect();
         let mut check = StepCheck::new(&state, parent);
         for position in 0..compiled.plan.steps.len() {
@@ -136,6 +137,9 @@ impl Submissions<'_> {
             tokio::task::yield_now().await;
             check_names(&compiled, position, parent, &state)?;
             warnings.extend(warn_taken_versions(&compiled.plan.steps[position], parent, &state));
+            if compiled.plan.steps[position].sweep.is_some() {
+                separate_trials(&mut compiled.plan.steps[position].job);
+            }
             // Check the step under the parent's name. No run has that name yet, so no pins are reused from an earlier
             // submission.
             let request = CommandRequest {
@@ -149,6 +153,11 @@ impl Submissions<'_> {
             let admitted = self.pin_and_check(request, true).await;
             let AdmittedCommand { job, mut pinned, warnings: more } =
                 admitted.map_err(|error| in_step(&compiled, position, error))?;
+            for output in
+                compiled.plan.steps[position].models.iter().filter_map(|model| model.output.as_ref())
+            {
+                self.check_registered_output(&pinned, output, &parent.name)?;
+            }
             warnings.extend(cost_is_not_counted(&compiled.plan.steps[position], &job, &state));
             keep_chosen_pool(&state, &job, &mut pinned);
             let key = if job.pool.is_some() { "job.compute" } else { "job" };
@@ -160,9 +169,7 @@ impl Submissions<'_> {
                 pinned.tidegate = step.job.tidegate.clone();
             }
             step.job = *pinned;
-            if step.sweep.is_some() {
-                separate_trials(&mut step.job);
-            } else {
+            if step.sweep.is_none() {
                 name_remote_outputs(step, &parent.name);
             }
             let new: Vec<String> = more.into_iter().filter(|warning| !warnings.contains(warning)).collect();

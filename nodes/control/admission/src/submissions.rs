@@ -1,6 +1,7 @@
 //! The steps of admission, in their order.
 
 mod notifications;
+mod unhonoured;
 
 use crate::admission::Admission;
 use crate::data::job_paths;
@@ -10,10 +11,10 @@ use crate::error::{AdmissionError, AdmissionFault, PathError};
 use crate::gpu_numbers::{gpu_warning, warn_if_no_gpu, warn_if_training_alone};
 use crate::image_digest::ImageDigests;
 use crate::job::{self, CheckedSubmission};
-use crate::limit_warnings::{KnownLimits, load_limits, warn_of_limits};
+use crate::limit_warnings::{KnownLimits, check_limits, load_limits};
 use crate::obvious_pool::{ObviousPools, PoolProbe};
 use crate::once_cache::OnceCache;
-use crate::passwords::password_warning;
+use crate::passwords::find_exposed_password;
 use crate::pool_fit::{
     RequestedMachines, choose_machines, choose_partitions, needs_whole_nodes, raise_script_cpus,
     reserve_whole_nodes,
@@ -57,6 +58,8 @@ pub enum SubmitPurpose {
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum JobProvenance {
     Request,
+    /// The request to store a schedule.
+    Schedule,
     /// A pipeline, sweep, schedule or deployment, which an earlier release may have accepted under its own rules.
     Stored,
 }
@@ -123,6 +126,14 @@ impl<'a> Submissions<'a> {
         Submissions {
             provenance: JobProvenance::Stored,
             ..Submissions::new(admission, user, SubmitPurpose::Run)
+        }
+    }
+
+    /// Creates the dry run of a schedule that is about to be stored.
+    pub fn of_new_schedule(admission: &'a Admission, user: &'a str) -> Submissions<'a> {
+        Submissions {
+            provenance: JobProvenance::Schedule,
+            ..Submissions::new(admission, user, SubmitPurpose::DryRun)
         }
     }
 
@@ -202,7 +213,7 @@ impl<'a> Submissions<'a> {
 
     /// Replaces the names in a job with what they currently refer to. Returns warnings.
     async fn pin(&self, request: &mut CommandRequest, is_step: bool) -> Result<Vec<String>, AdmissionError> {
-        if self.provenance == JobProvenance::Request {
+        if self.provenance != JobProvenance::Stored {
             request.job.check_purpose().map_err(AdmissionError::in_job)?;
         }
         let admission = self.admission;
@@ -221,9 +232,12 @@ impl<'a> Submissions<'a> {
         let mut warnings = Vec::new();
         if job_paths::may_have_data(&request.job) {
             warnings = Box::pin(job_paths::pin(admission, request, &mut earlier, uploader, is_step)).await?;
+            let is_array =
+                request.count.is_some_and(|count| count > 1) || request.job.tidegate.array.is_some();
+            warnings.extend(self.check_overwrites(&request.job, &request.name, is_array)?);
         }
         warnings.extend(self.check_notifications(&mut request.job, is_step).await?);
-        let password = password_warning(&request.job);
+        warnings.extend(self.refuse_if_new("job.environment", find_exposed_password(&request.job))?);
         warnings.extend(
             complete_environment(
                 admission,
@@ -236,9 +250,16 @@ impl<'a> Submissions<'a> {
             )
             .await?,
         );
-        warnings.extend(password);
         warnings.extend(gpu_warning(&request.job));
-        warnings.extend(warn_if_training_alone(&request.job));
+        let alone = warn_if_training_alone(&request.job);
+        if request.job.tidegate.slurm.is_some() {
+            // A batch script runs on its first node only, so its `torchrun` may be just one of its steps.
+            warnings.extend(alone);
+        } else {
+            let fault = alone
+                .map(|why| format!("{why}. To train on each node separately, set the variable PET_NNODES=1"));
+            warnings.extend(self.refuse_if_new("job.command", fault)?);
+        }
         Ok(warnings)
     }
 
@@ -306,7 +327,7 @@ impl<'a> Submissions<'a> {
             warnings.extend(Box::pin(self.check_attempt_settings(&mut submit.settings.attempts)).await?);
         }
         let job = Box::new(submit);
-        warnings.extend(warn_of_limits(controller, &self.lookups.limits, self.user, &job, &pinned).await?);
+        warnings.extend(check_limits(self, &self.lookups.limits, &job, &pinned).await?);
         Ok(AdmittedCommand { job, pinned, warnings })
     }
 
@@ -355,7 +376,7 @@ impl<'a> Submissions<'a> {
 
     /// Finds out where a run gets the labels and the GPUs that it requires. Returns warnings.
     async fn check_requirements(&self, submit: &mut Submit) -> Result<Vec<String>, AdmissionError> {
-        let mut warnings = Vec::from_iter(warn_if_no_gpu(submit));
+        let mut warnings = Vec::from_iter(self.refuse_if_new("job.resources.gpus", warn_if_no_gpu(submit))?);
         warnings.extend(match_vm_gpus(self.admission, submit).await?);
         let controller = &self.admission.controller;
         warnings.extend(warn_if_unmet(controller, &self.lookups.machine_searches, submit).await?);

@@ -139,7 +139,9 @@ impl KindCommands for EndpointKind {
     }
 
     fn read(&self, path: &Path) -> Result<AssetFile, CliError> {
-        print_warnings(&EndpointSpec::from_file(path)?.warnings);
+        let warnings = EndpointSpec::from_file(path)?.warnings;
+        SpecError::refuse_unhonoured(&warnings)?;
+        print_warnings(&warnings);
         Ok(AssetFile::from_keys(self.kind(), read_keys(path)?))
     }
 

@@ -225,7 +225,7 @@ impl RunDownloadArgs {
                 run,
                 ElementOutputs { wanted, selected, view, place: folder },
                 plan,
-            ));
+            )?);
             of_each = OutputSelection::Nothing;
         }
         for (element, place) in self.list_targets(client, run, folder)? {
@@ -236,7 +236,7 @@ impl RunDownloadArgs {
             let view = list.workdir.take();
             let selected = of_each.select_for_element(client, list, element, &place, &mut names);
             let outputs = ElementOutputs { wanted: of_each, selected, view, place: &place };
-            found.extend(self.arrange(client, run, outputs, plan));
+            found.extend(self.arrange(client, run, outputs, plan)?);
         }
         if let Some(name) = &self.output_name
             && found.is_empty()

@@ -2,10 +2,10 @@
 //! schedulers.
 
 use super::command_line::{file_head, first_variable, is_shell_line, variable_as_text};
-use std::collections::BTreeSet;
+use crate::commands::command_faults::{is_set_or_optional, list_variables};
 use std::path::Path;
-use tidegate_os::env_vars::{self, PATH, PREFIX, TIDEGATE_ARRAY_INDEX};
-use tidegate_spec::{CommandJob, LocalPathRole, looks_secret, nearest};
+use tidegate_os::env_vars::{self, PATH, TIDEGATE_ARRAY_INDEX};
+use tidegate_spec::{CommandJob, LocalPathRole};
 
 /// The beginnings of the lines with which scripts ask other schedulers for resources.
 const DIRECTIVES: [&str; 4] = ["#SBATCH", "#PBS", "#BSUB", "#$ -"];
@@ -34,9 +34,8 @@ pub(super) fn command_warnings(
     args: &[String],
     is_array: bool,
 ) -> Vec<String> {
-    let mut warnings = unset_variables(job, is_array);
+    let mut warnings = if is_array { Vec::new() } else { warn_of_array_variables(job) };
     warnings.extend(warn_shell_syntax(args));
-    warnings.extend(warn_of_credentials(&job.command));
     let has_shell = job.shell_variables.is_some();
     if !has_shell && (!args.is_empty() || job.tidegate.slurm.is_some()) {
         warnings.extend(warn_unpassed_vars(job));
@@ -80,56 +79,18 @@ pub(super) fn command_warnings(
     warnings
 }
 
-/// Returns a warning for each credential that this shell has put into `command`, which cannot be encrypted.
-fn warn_of_credentials(command: &str) -> Vec<String> {
-    let mut warnings = Vec::new();
-    for (name, value) in std::env::vars_os() {
-        if let (Some(name), Some(value)) = (name.to_str(), value.to_str())
-            && looks_secret(name, value)
-            && command.contains(value)
-        {
-            warnings.push(format!(
-                "the command has the value of ${name}, and all readers of the workspace see it; add `--env {name}`, and put \
-                 the whole command in single quotes"
-            ));
-        }
-    }
-    warnings
-}
-
-/// Returns a warning for each variable of Tidegate or Slurm that the job's command reads but nothing sets.
-fn unset_variables(job: &CommandJob, is_array: bool) -> Vec<String> {
-    let command = &job.command;
-    let names: BTreeSet<&str> = command.split(|c: char| !c.is_ascii_alphanumeric() && c != '_').collect();
-    let is_set_or_optional = |name: &str| {
-        job.environment_variables.contains_key(name)
-            || ["=", ":-", "-}"].iter().any(|after| command.contains(&format!("{name}{after}")))
-    };
-    let warning = |name: &str| {
-        let advice = match name {
-            "SLURM_ARRAY_TASK_ID" if job.tidegate.slurm.is_none() => format!("use {TIDEGATE_ARRAY_INDEX}"),
-            _ if name.starts_with(PREFIX) && !env_vars::ALL.contains(&name) => {
-                let own = env_vars::ALL.iter().filter_map(|known| known.strip_prefix(PREFIX));
-                let similar = nearest(&name[PREFIX.len()..], own);
-                similar.map_or("check its name".to_owned(), |known| format!("did you mean {PREFIX}{known}?"))
-            }
-            _ if name.starts_with(TIDEGATE_ARRAY_INDEX.trim_end_matches("INDEX")) && !is_array => {
-                "make the run an array with --count, --array or --each".to_owned()
-            }
-            _ => return None,
-        };
-        Some(format!("the run has no variable {name}, so it is empty; {advice}"))
-    };
-    // Run `is_set_or_optional` only for names with a warning: scanning a long script for every name would take seconds.
-    names.into_iter().filter_map(|name| warning(name).filter(|_| !is_set_or_optional(name))).collect()
+/// Returns a warning for each variable of arrays that the command of a single run reads. One command may serve both.
+fn warn_of_array_variables(job: &CommandJob) -> Vec<String> {
+    let prefix = TIDEGATE_ARRAY_INDEX.trim_end_matches("INDEX");
+    let names = list_variables(&job.command).into_iter();
+    let unset = names.filter(|name| name.starts_with(prefix) && !is_set_or_optional(job, name));
+    let advice = "make the run an array with --count, --array or --each";
+    unset.map(|name| format!("the run has no variable {name}, so it is empty; {advice}")).collect()
 }
 
 /// Returns a warning for each variable of this shell that a batch script reads but the run does not get. Only
 /// `tidegate sbatch` passes on all variables.
 fn not_exported(job: &CommandJob) -> Vec<String> {
-    let names = job.command.split('$').skip(1).filter_map(|rest| {
-        rest.trim_start_matches('{').split(|c: char| !c.is_ascii_alphanumeric() && c != '_').next()
-    });
     let is_missing = |name: &&str| {
         let assigns = |line: &str| {
             let value = line.trim_start().trim_start_matches("export ").strip_prefix(&format!("{name}="));
@@ -144,7 +105,7 @@ fn not_exported(job: &CommandJob) -> Vec<String> {
             "the run does not get ${name} of this shell; pass it with `submit --env {name}` or `sbatch --export=ALL`"
         )
     };
-    names.filter(is_missing).collect::<BTreeSet<_>>().into_iter().map(warning).collect()
+    list_variables(&job.command).into_iter().filter(is_missing).map(warning).collect()
 }
 
 /// Returns a warning if variables of well-known libraries are set in this shell but are not passed to the run.

@@ -18,18 +18,34 @@ pub(super) fn collect_declared(inputs: &[String], changes: &[String]) -> Map<Str
     given.map(|(side, names)| (side.to_owned(), names.into())).collect()
 }
 
-pub(super) fn with_inputs(job: CommandJob, given: &[String]) -> Result<CommandJob, CliError> {
+/// Gives `job` the inputs of `--input`. `changes` are the values of `--set`, which apply afterwards.
+pub(super) fn with_inputs(
+    job: CommandJob,
+    given: &[String],
+    changes: &[String],
+) -> Result<CommandJob, CliError> {
     if given.is_empty() {
         return Ok(job);
     }
     let mut value = json!(job);
-    for key in set_inputs(&mut value, given)? {
-        let name = key.trim_start_matches("inputs.");
-        if !job.inputs.contains_key(name) {
-            note(format_args!(
-                "warning: the job had no input `{name}`; the command finds it in $AZURE_ML_INPUT_{name}"
-            ));
+    let keys = set_inputs(&mut value, given)?;
+    let names: Vec<&str> = keys.iter().map(|key| key.trim_start_matches("inputs.")).collect();
+    let kept =
+        job.inputs.iter().find(|(name, input)| input.data().is_some() && !names.contains(&name.as_str()));
+    for name in names.iter().filter(|name| !job.inputs.contains_key(**name)) {
+        let uses = |text: &String| {
+            text.contains(&format!("inputs.{name}")) || text.contains(&format!("INPUT_{name}"))
+        };
+        if uses(&job.command) || changes.iter().any(uses) {
+            continue;
         }
+        // After a slip in the name, the run would read the data that was to be replaced.
+        if let Some((kept, _)) = kept {
+            return Err(CliError::Usage(format!(
+                "--input: the job has no input `{name}`, and its command uses none; did you mean `{kept}`?"
+            )));
+        }
+        note(format_args!("the command finds the new input `{name}` in $AZURE_ML_INPUT_{name}"));
     }
     CommandJob::from_json(&value).map_err(|error| CliError::Usage(format!("--input: {error}")))
 }

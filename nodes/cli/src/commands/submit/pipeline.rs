@@ -461,6 +461,7 @@ pub(super) fn gather(
     options: CodeOptions<'_>,
 ) -> Result<GatheredFiles, CliError> {
     document.check_alone()?;
+    crate::commands::command_faults::check_commands(&document.json)?;
     let mut head = document.read_head()?;
     head.code = Some(DataPath::parse("."));
     record_commit(&mut head, folder);

@@ -16,19 +16,18 @@ const BYTE_ORDER_MARK: char = '\u{feff}';
 const BOM_ADVICE: &str =
     "starts with a byte order mark, which hides its first line from Linux; save it as UTF-8 without BOM";
 
-/// Rejects a `command` that cannot run on Linux with the files in `code`. On Linux itself, where such a command was
-/// always accepted, this only warns.
+/// Rejects a `command` that cannot run on Linux with the files in `code`.
 pub(super) fn check_command(command: &str, code: &Path) -> Result<(), CliError> {
     let mut problems = find_broken_scripts(command, code);
     problems.extend(command.starts_with(BYTE_ORDER_MARK).then(|| format!("the script {BOM_ADVICE}")));
-    if FOREIGN_SYSTEM.is_some() {
-        if !problems.is_empty() {
-            return Err(CliError::Usage(problems.join("\n")));
-        }
-        // A word need not be meant as a path, so the run may well work.
-        problems.extend(split_words(command).filter_map(|(_, word)| describe_path(code, word)));
+    if !problems.is_empty() {
+        return Err(CliError::Usage(problems.join("\n")));
     }
-    problems.iter().for_each(|problem| note(format_args!("warning: {problem}")));
+    if FOREIGN_SYSTEM.is_some() {
+        // A word need not be meant as a path, so the run may well work.
+        let doubts = split_words(command).filter_map(|(_, word)| describe_path(code, word));
+        doubts.for_each(|doubt| note(format_args!("warning: {doubt}")));
+    }
     Ok(())
 }
 

@@ -7,8 +7,8 @@ use crate::commands::run::names::{NameUse, resolve_name};
 use crate::error::CliError;
 use crate::output::note;
 use crate::run_files::{
-    DEFAULT_CHECKPOINT_PATH, StartingFiles, describe_unlisted_deletions, fetch_best_trial,
-    find_checkpoint_dir, stays_inside,
+    DEFAULT_CHECKPOINT_PATH, StartingFiles, check_deletions, fetch_best_trial, find_checkpoint_dir,
+    stays_inside,
 };
 use serde_json::json;
 use std::collections::BTreeSet;
@@ -85,8 +85,14 @@ impl SourceRun {
                 client.workspace_option()
             )));
         }
+        if needs_end && status.state != RunState::Completed {
+            return Err(CliError::Usage(format!(
+                "--include: run {name} has not completed, so its files may be incomplete; name one of its saves as \
+                 `run:{name}@N`, or take what it has left with 'run:{name}[0]'"
+            )));
+        }
         if element.is_empty() && save.is_none() && status.state != RunState::Completed {
-            note(format_args!("warning: run {name} has not completed, so its files may be incomplete"));
+            note(format_args!("run {name} has not completed, so its checkpoint is its latest save"));
         }
         for text in &status.notes {
             note(format_args!("run {name}: {text}"));
@@ -156,11 +162,11 @@ impl SourceRun {
         }
         let list = client.outputs_at_save(run, element, self.save)?;
         let Some(view) = list.workdir else { return Ok(input) };
-        if let Some(warning) = describe_unlisted_deletions(run, &view) {
-            note(warning);
+        let files = client.list_output_files(run, element, &self.add_save("workdir"))?;
+        if !files.files().any(|(path, ..)| path == part.inner) {
+            check_deletions(run, &view)?;
         }
 
-        let files = client.list_output_files(run, element, &self.add_save("workdir"))?;
         if list.checkpoint.is_some() {
             let path = view
                 .checkpoint_dir

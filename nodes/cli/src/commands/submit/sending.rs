@@ -77,6 +77,7 @@ impl SubmitArgs {
         let folder = source.map_or(Path::new("."), JobSource::folder);
         let args = source.map_or(&[][..], JobSource::args);
         let is_array = draft.count.is_some() || job.tidegate.array.is_some();
+        crate::commands::command_faults::check_job(&job, is_array)?;
         for warning in command_warnings::command_warnings(&job, folder, args, is_array) {
             note(format_args!("warning: {warning}"));
         }

@@ -263,7 +263,7 @@ impl SweepArgs {
         }
         let mut trial = build_typed_job(&args);
         trial["command"] = json!(command_line_with(&args, |arg| space.expand_switch(arg)));
-        let job = json!({
+        let mut job = json!({
             "type": "sweep",
             "trial": trial,
             "search_space": space.parameters,
@@ -277,6 +277,14 @@ impl SweepArgs {
                 "target": self.good_enough,
             },
         });
+        // Without a stated base, positive exponents can be refused as values that were written by mistake.
+        let has_positive_exponents = |parameter: &Value| {
+            parameter["type"].as_str().is_some_and(|kind| kind.ends_with("loguniform"))
+                && parameter["min_value"].as_f64() > Some(0.0)
+        };
+        if job["search_space"].as_object().is_some_and(|all| all.values().any(has_positive_exponents)) {
+            job["sampling_algorithm"]["logbase"] = json!("e");
+        }
         TrialOptions { from_checkpoint: self.from_checkpoint, no_defaults: self.no_defaults, ..self.options }
             .submit(job, format, global)
     }

@@ -127,9 +127,13 @@ pub enum SpecProblem {
     /// A valid key that is read and has no effect: a warning, not a reason to refuse the document.
     #[error("has no effect here: {why}")]
     NoEffect { why: &'static str },
-    /// An unknown key or input that the Azure ML client drops too, so that it has no effect.
+    /// A key or input that is dropped, and on which no result depends or which a stored definition has: a warning.
     #[error("{what}")]
     Dropped { what: String },
+    /// A request that cannot be honoured. A new document is [refused](SpecError::refuse_unhonoured) for it, but one that
+    /// an earlier release has stored goes on running.
+    #[error("{what}")]
+    Unhonoured { what: String },
     /// A literal is given for an input that takes a file or directory.
     #[error("{what}; write a file or folder as a map with `path`")]
     NeedsData { what: String },
@@ -215,6 +219,18 @@ impl SpecError {
         matches!(self.0.problem, SpecProblem::NoEffect { .. } | SpecProblem::Dropped { .. })
     }
 
+    pub(crate) fn is_unhonoured(&self) -> bool {
+        matches!(self.0.problem, SpecProblem::Unhonoured { .. })
+    }
+
+    /// Checks the `warnings` of a new document.
+    ///
+    /// # Errors
+    /// The first one that is about [a request that cannot be honoured](SpecProblem::Unhonoured).
+    pub fn refuse_unhonoured(warnings: &[SpecError]) -> Result<(), SpecError> {
+        warnings.iter().find(|warning| warning.is_unhonoured()).cloned().map_or(Ok(()), Err)
+    }
+
     /// Returns the document's kind if it was refused only because it is not a job, and can be applied instead.
     pub fn kind_to_apply(&self) -> Option<&str> {
         let SpecProblem::UnsupportedKind { kind } = &self.0.problem else { return None };
@@ -280,7 +296,9 @@ impl Diagnostic for SpecError {
             SpecProblem::WrongType { .. }
             | SpecProblem::NeedsData { .. }
             | SpecProblem::NeedsLiteral { .. } => "spec::wrong_type",
-            SpecProblem::Invalid { .. } | SpecProblem::Contradiction { .. } => "spec::invalid",
+            SpecProblem::Invalid { .. }
+            | SpecProblem::Contradiction { .. }
+            | SpecProblem::Unhonoured { .. } => "spec::invalid",
             SpecProblem::Unsupported { .. } | SpecProblem::UnsupportedKind { .. } => "spec::unsupported",
             SpecProblem::NoEffect { .. }
             | SpecProblem::Dropped { .. }

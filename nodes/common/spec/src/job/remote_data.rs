@@ -140,12 +140,12 @@ pub struct AzureStorage {
 }
 
 impl RemoteData {
-    /// Returns the warning for the submission and the run if `output` can change the files of versions of data assets.
+    /// Describes the versions of data assets whose files `output` can change, if there are any.
     pub fn overwrite_warning(job: &super::CommandJob, output: &str) -> Option<String> {
         let versions = job.pins.overwrites.get(output)?;
         Some(format!(
             "the output `{output}` can change the files of data {versions}, since a version in a datastore has no copy of \
-             them; to keep them, give each run a `path` of its own with `${{{{name}}}}`, outside their directory"
+             them; give each run a `path` of its own with `${{{{name}}}}`, outside their directory, or delete these versions"
         ))
     }
 

@@ -88,6 +88,10 @@ pub(super) const COMPONENT_KEYS: &[&str] = &[
     "latest_version",
 ];
 
+/// The keys that only describe a step or a component, so that no result depends on them where they are dropped.
+const DESCRIPTIVE_KEYS: &[&str] =
+    &["name", "experiment_name", "display_name", "description", "comment", "tags", "properties", "author"];
+
 /// A callback that finds a registered component by its name and its version or `latest`. It returns the component's
 /// version and definition.
 pub type FindComponent<'a> = &'a mut dyn FnMut(&str, &str) -> Option<(String, Value)>;
@@ -124,6 +128,8 @@ pub(super) struct PlanCompiler<'a> {
     pub(super) size: ExpandedSize,
     is_cancelled: fn() -> bool,
     warnings: Vec<SpecError>,
+    /// The keys under which the document has components that were stored earlier, and so cannot be corrected in it.
+    stored_components: Vec<String>,
 }
 
 /// The settings that the steps of a pipeline inherit from it.
@@ -192,10 +198,13 @@ impl PipelineDocument {
     /// # Errors
     /// The first thing that is wrong or not supported yet.
     pub fn compile(&self, find: FindComponent<'_>) -> Result<CompiledPipeline, SpecError> {
-        self.compile_until(find, || false)
+        let compiled = self.compile_until(find, || false)?;
+        SpecError::refuse_unhonoured(&compiled.warnings)?;
+        Ok(compiled)
     }
 
-    /// Compiles the pipeline like [`PipelineDocument::compile`], but checks for cancellation between steps.
+    /// Compiles the pipeline like [`PipelineDocument::compile`], but checks for cancellation between steps, and
+    /// leaves what [cannot be honoured](SpecProblem::Unhonoured) among the warnings.
     ///
     /// # Errors
     /// As [`PipelineDocument::compile`], and when `is_cancelled` holds.
@@ -238,7 +247,10 @@ impl PipelineDocument {
     /// As [`PipelineDocument::compile`].
     pub fn check_component(&self) -> Result<Vec<SpecError>, SpecError> {
         let check = |compiler: &mut PlanCompiler<'_>, root: &Field<'_>| compiler.check_unused_component(root);
-        check_without_registry(|find| Ok(self.with_compiler(find, || false, check)?.1.warnings))
+        let warnings =
+            check_without_registry(|find| Ok(self.with_compiler(find, || false, check)?.1.warnings))?;
+        SpecError::refuse_unhonoured(&warnings)?;
+        Ok(warnings)
     }
 
     fn with_compiler<'a, T>(
@@ -263,6 +275,7 @@ impl PipelineDocument {
             size: ExpandedSize::default(),
             is_cancelled,
             warnings: Vec::new(),
+            stored_components: Vec::from_iter(self.is_invocation().then(|| "component".to_owned())),
         };
         let result =
             work(&mut compiler, &Field::root(&node, &source)).map_err(|error| self.locate("", error))?;
@@ -283,12 +296,20 @@ fn check_without_registry(
 }
 
 impl PlanCompiler<'_> {
-    pub(super) fn warn(&mut self, warning: SpecError) {
+    pub(super) fn warn(&mut self, mut warning: SpecError) {
+        if let SpecProblem::Unhonoured { what } = warning.problem().clone()
+            && let Some(key) = &warning.place().key
+            && self.stored_components.iter().any(|stored| key.starts_with(&format!("{stored}.")))
+        {
+            warning = warning.with_problem(SpecProblem::Dropped { what });
+        }
+
         // Skip duplicates, because a component that many steps use would produce the same warning for each step.
         let is_same = |earlier: &SpecError| {
             earlier.place() == warning.place() && earlier.problem() == warning.problem()
         };
-        if self.warnings.len() < 100 && !self.warnings.iter().any(is_same) {
+        let is_first_fault = warning.is_unhonoured() && !self.warnings.iter().any(SpecError::is_unhonoured);
+        if is_first_fault || self.warnings.len() < 100 && !self.warnings.iter().any(is_same) {
             self.warnings.push(warning);
         }
     }
@@ -297,12 +318,19 @@ impl PlanCompiler<'_> {
         if (self.is_cancelled)() { Err(at.contradiction("compiling was cancelled")) } else { Ok(()) }
     }
 
-    /// Reads a map in which the Azure ML client accepts any key, so that a key outside `known` only causes a warning.
+    /// Reads a map in which earlier releases accepted any key, as the Azure ML client does.
     pub(super) fn lenient<'f>(&mut self, field: &Field<'f>, known: &[&str]) -> Result<Fields<'f>, SpecError> {
         for (key, value) in field.entries()?.into_iter().filter(|(key, _)| !known.contains(key)) {
-            let near = nearest(key, known.iter().copied()).map(|near| format!("; did you mean `{near}`?"));
-            let what = format!("this key has no effect here{}", near.unwrap_or_default());
-            self.warn(value.error(SpecProblem::Dropped { what }));
+            // Files keep their YAML anchors under keys that start with `x-`.
+            if DESCRIPTIVE_KEYS.contains(&key) || key.starts_with("x-") {
+                self.warn(
+                    value.error(SpecProblem::Dropped { what: "this key has no effect here".to_owned() }),
+                );
+                continue;
+            }
+            let near = nearest(key, known.iter().copied()).map(|near| format!("did you mean `{near}`?"));
+            let advice = near.unwrap_or_else(|| format!("remove it, or use one of {}", known.join(", ")));
+            self.warn(value.unhonoured(format!("this key has no effect here; {advice}")));
         }
         Fields::of(field)
     }
@@ -349,7 +377,7 @@ impl PlanCompiler<'_> {
                     if outputs::read(&output)?.name.is_some() {
                         return Err(output.contradiction(what));
                     }
-                    self.warn(output.contradiction(what));
+                    self.warn(output.unhonoured(what));
                 }
             }
         }
@@ -507,6 +535,7 @@ impl PlanCompiler<'_> {
         let node = YamlNode::deserialize(&definition).map_err(malformed)?;
         let mut component = Field::root(&node, field.source());
         component.key.clone_from(&field.key);
+        self.stored_components.push(field.key.clone());
         work(self, &component, Some(format!("{name}:{version}")))
     }
 }

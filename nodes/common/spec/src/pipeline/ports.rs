@@ -6,7 +6,6 @@ use super::compile::PlanCompiler;
 use super::expression::{GivenData, GivenSource, InputValue, InputValues, expressions};
 use super::{instead, not_yet, present, read_entries};
 use crate::diagnostics::error::{SpecError, SpecProblem};
-use crate::diagnostics::suggestion::nearest;
 use crate::job::DataKind;
 use crate::reader::fields::{Field, Fields, join_key_path};
 use crate::reader::tree::{Value, resolve, shorten};
@@ -87,21 +86,18 @@ impl PlanCompiler<'_> {
             }
             values.insert(name.to_owned(), value);
         }
-        // Only warn about undeclared inputs: the Azure ML client drops them, and published pipelines rely on that.
         if let Some((step, given)) = caller {
+            // Published pipelines pass inputs that their components lack. That is harmless only if the step gives all
+            // that the component has, for otherwise it may have meant one that now gets its default.
+            let gives_all = values.keys().all(|name| given.contains_key(name));
             for name in given.keys().filter(|name| !values.contains_key(*name)) {
                 self.check_cancelled(step)?;
                 let known = instead(name, values.keys().map(String::as_str));
                 let what = format!("has no effect, because the component has no such input; {known}");
                 let key = join_key_path(&step.key, &format!("inputs.{name}"));
-                let error = SpecError::at_key(&key, SpecProblem::Dropped { what });
-                // A likely typo is an error, because the step would silently run with the default.
-                if nearest(name, values.keys().map(String::as_str))
-                    .is_some_and(|near| !given.contains_key(near))
-                {
-                    return Err(error);
-                }
-                self.warn(error);
+                let problem =
+                    if gives_all { SpecProblem::Dropped { what } } else { SpecProblem::Unhonoured { what } };
+                self.warn(SpecError::at_key(&key, problem));
             }
         }
         Ok(values)

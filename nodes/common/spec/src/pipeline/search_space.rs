@@ -32,9 +32,9 @@ const TYPES: [(&str, &MapSchema); 10] = [
 ];
 const MAX_PARAMETERS: usize = 256;
 
-/// A reader of a sweep's parameters. `log_base` is the natural logarithm of the base of exponents.
+/// A reader of a sweep's parameters. `log_base` is the natural logarithm of the base of exponents, if the sweep states one.
 pub(super) struct SpaceReader {
-    pub(super) log_base: f64,
+    pub(super) log_base: Option<f64>,
     pub(super) warnings: Vec<SpecError>,
 }
 
@@ -79,7 +79,7 @@ impl SpaceReader {
         let fields = field.read_map(kind.parse_choice(&TYPES, lower_case)?)?;
         let kind = lower_case(&kind.text()?);
         let is_log = kind.contains("log");
-        let base = if is_log { self.log_base } else { 1.0 };
+        let base = if is_log { self.log_base.unwrap_or(1.0) } else { 1.0 };
         let mut q = kind.starts_with('q').then(|| positive(&fields.required("q")?)).transpose()?;
         let spread = match kind.as_str() {
             "choice" => return self.read_choice(&fields.required("values")?),
@@ -100,13 +100,13 @@ impl SpaceReader {
                 let high = Some(parse_number(&high)?)
                     .filter(|high| *high > low)
                     .ok_or_else(|| high.invalid(format!("a number above `min_value`, which is {low}")))?;
-                if is_log && low > 0.0 && (high <= 1.0 || base * high > 30.0) {
-                    let [from, to] = [low, high].map(|value| value.ln() / base);
-                    let slip = field.contradiction(format!(
+                if is_log && self.log_base.is_none() && low > 0.0 && (high <= 1.0 || high > 30.0) {
+                    let [from, to] = [low, high].map(f64::ln);
+                    let slip = field.unhonoured(format!(
                         "these bounds are exponents, as on Azure ML; for values from {low} to {high}, write `min_value: {from:.4}` \
-                         and `max_value: {to:.4}`"
+                         and `max_value: {to:.4}`. If they are meant as exponents, give `sampling_algorithm` a `logbase`, such as `e`"
                     ));
-                    if !(base * high).exp().is_finite() {
+                    if !high.exp().is_finite() {
                         return Err(slip);
                     }
                     self.warnings.push(slip);

@@ -57,7 +57,7 @@ impl SweepSettings {
         fields: &Fields<'_>,
     ) -> Result<(SweepSettings, Option<u64>, Vec<SpecError>), SpecError> {
         let (sampling, seed, log_base) = present(fields, "sampling_algorithm")
-            .map_or(Ok((Sampling::Random, 0, 1.0)), |field| parse_sampling(&field))?;
+            .map_or(Ok((Sampling::Random, 0, None)), |field| parse_sampling(&field))?;
         let mut reader = SpaceReader { log_base, warnings: Vec::new() };
         let written = fields.required("search_space")?;
         let space = reader.read_space(&written)?;
@@ -129,7 +129,7 @@ pub fn short_number(number: f64) -> String {
 }
 
 /// Parses `sampling_algorithm` into the method, its seed, and the natural logarithm of the base of exponents.
-fn parse_sampling(field: &Field<'_>) -> Result<(Sampling, u64, f64), SpecError> {
+fn parse_sampling(field: &Field<'_>) -> Result<(Sampling, u64, Option<f64>), SpecError> {
     let kinds = [
         ("grid", Sampling::Grid),
         ("random", Sampling::Random),
@@ -137,7 +137,7 @@ fn parse_sampling(field: &Field<'_>) -> Result<(Sampling, u64, f64), SpecError> 
         ("bayesian", Sampling::Bayesian),
     ];
     if !matches!(field.node.value, tree::Value::Map(_)) {
-        return Ok((field.parse_choice(&kinds, str::to_lowercase)?, 0, 1.0));
+        return Ok((field.parse_choice(&kinds, str::to_lowercase)?, 0, None));
     }
     let fields = field.read_map(&SAMPLING)?;
     let mut kind = fields.required("type")?.parse_choice(&kinds, str::to_lowercase)?;
@@ -148,14 +148,13 @@ fn parse_sampling(field: &Field<'_>) -> Result<(Sampling, u64, f64), SpecError> 
         kind = rule.parse_choice(&kinds[1..3], str::to_lowercase)?;
     }
     let seed = present(&fields, "seed").map(|seed| seed.integer(i64::MIN, i64::MAX)).transpose()?;
-    let log_base = match present(&fields, "logbase").filter(|base| base.text().is_ok_and(|text| text != "e"))
-    {
-        Some(base) => parse_number(&base)
-            .ok()
-            .filter(|value| *value > 1.0)
-            .ok_or_else(|| base.invalid("`e` or a number above 1"))?
-            .ln(),
-        None => 1.0,
+    let log_base = match present(&fields, "logbase") {
+        Some(base) if base.text().is_ok_and(|text| text == "e") => Some(1.0),
+        Some(base) => {
+            let number = parse_number(&base).ok().filter(|value| *value > 1.0);
+            Some(number.ok_or_else(|| base.invalid("`e` or a number above 1"))?.ln())
+        }
+        None => None,
     };
     Ok((kind, seed.unwrap_or(0) as u64, log_base))
 }

@@ -29,6 +29,11 @@ impl PoolSpec {
                 Some("write them as `tidegate.setup` of a pool of VMs, or `tidegate.prepare` of a job");
             return Err(field.error(SpecProblem::Unsupported { what, advice }));
         }
+        if let Some(field) = fields.get("enable_root_access").filter(|field| field.node.to_json() == false) {
+            let what = "a node that denies its runs root".to_owned();
+            let advice = Some("a run that has a rented VM alone is root there, so remove this key");
+            return Err(field.error(SpecProblem::Unsupported { what, advice }));
+        }
         if let Some(field) = fields.get("min_instances").or(fields.get("max_instances")) {
             return Err(
                 field.contradiction("a compute instance is one node; write `type: amlcompute` for more")

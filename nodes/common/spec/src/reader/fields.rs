@@ -90,6 +90,10 @@ impl<'a> Field<'a> {
         self.error(SpecProblem::Invalid { expected: expected.into(), found, nearest: None })
     }
 
+    pub(crate) fn unhonoured(&self, what: impl Into<String>) -> SpecError {
+        self.error(SpecProblem::Unhonoured { what: what.into() })
+    }
+
     pub(crate) fn contradiction(&self, what: impl Into<String>) -> SpecError {
         self.error(SpecProblem::Contradiction { what: what.into() })
     }

@@ -176,12 +176,14 @@ impl DeploymentSpec {
             job["environment"] = json!(EnvironmentRef::read(&field, folder)?);
         }
         copy_job_keys(&fields, own, &mut job);
-        let unused = [
-            ("app_insights_enabled", "`/metrics` has requests, errors and latency"),
-            ("egress_public_network_access", "instances have the network of their nodes"),
-        ];
+        let unused = [("app_insights_enabled", "`/metrics` has requests, errors and latency")];
         let mut warnings = without_effect(&fields, &unused);
         warnings.extend(find_bare_durations(root));
+        warnings.extend(super::reading::find_closed_network(
+            &fields,
+            "egress_public_network_access",
+            "instances have the network of their nodes; use a pool that has no way out, and remove this key",
+        ));
         let limits = settings::read_limits(&fields, own)?;
         let readiness = settings::probe(&fields, "readiness_probe")?;
         let liveness = settings::probe(&fields, "liveness_probe")?;

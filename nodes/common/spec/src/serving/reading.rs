@@ -21,6 +21,13 @@ pub(super) fn without_effect(fields: &Fields<'_>, keys: &[(&str, &'static str)])
     keys.iter().filter_map(|(key, why)| Some(fields.get(key)?.error(SpecProblem::NoEffect { why }))).collect()
 }
 
+/// Returns the fault `what` if the network access in `key` is anything but enabled.
+pub(super) fn find_closed_network(fields: &Fields<'_>, key: &str, what: &str) -> Option<SpecError> {
+    let field = fields.get(key)?;
+    let is_enabled = field.text().is_ok_and(|access| access.eq_ignore_ascii_case("enabled"));
+    (!is_enabled).then(|| field.unhonoured(what))
+}
+
 pub(super) fn with_file<T>(
     path: &Path,
     read: impl FnOnce(&Field<'_>) -> Result<T, SpecError>,

@@ -7,7 +7,7 @@ use tidegate_types::serving::ScaleRules;
 use tidegate_types::time::Millis;
 
 use super::reading::without_effect;
-use crate::diagnostics::error::{SpecError, SpecProblem};
+use crate::diagnostics::error::SpecError;
 use crate::reader::fields::{Field, Fields, MapSchema};
 use crate::values::size::MemorySize;
 
@@ -242,14 +242,15 @@ pub(super) fn read_collector(
         match name {
             "request" | "model_inputs" => spec.requests |= is_enabled,
             "response" | "model_outputs" => spec.responses |= is_enabled,
-            _ => warnings.push(
-                field.error(SpecProblem::NoEffect { why: "only `request` and `response` are collected" }),
+            _ if is_enabled => warnings.push(
+                field.unhonoured("only `request` and `response` can be collected; remove this collection"),
             ),
+            _ => {}
         }
         if let Some(data) = collection.read("data", |field| field.read_map(&DATA))? {
             let why = "requests and answers are stored together, in the first data asset that is named";
-            let unused =
-                if spec.data.is_some() { &["path", "version", "name"][..] } else { &["path", "version"] };
+            warnings.extend(data.get("path").map(|path| path.unhonoured(format!("{why}; remove `path`"))));
+            let unused = if spec.data.is_some() { &["version", "name"][..] } else { &["version"] };
             warnings.extend(without_effect(&data, &unused.iter().map(|key| (*key, why)).collect::<Vec<_>>()));
             spec.data = spec.data.or(data.text("name")?);
         }

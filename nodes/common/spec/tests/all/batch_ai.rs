@@ -88,6 +88,14 @@ fn unsupported_batch_ai_settings_are_refused_at_their_key() {
             "commandLine: not supported yet: mounts",
         ),
         (setup(json!({"commandLine": "true", "secrets": [{"name": "A"}]})), "secrets: not supported yet"),
+        (
+            json!({"properties": {"vmSize": "Standard_D2s_v5", "subnet": {"id": "/s"}}}),
+            "subnet: not supported yet",
+        ),
+        (
+            json!({"properties": {"vmSize": "Standard_D2s_v5", "virtualMachineConfiguration": {"imageReference": {}}}}),
+            "`tidegate.image`",
+        ),
     ] {
         let error = read_str(&file.to_string(), "f.json", "/").unwrap_err().to_string();
         assert!(error.starts_with("f.json:1:") && error.contains(expected), "{error}");

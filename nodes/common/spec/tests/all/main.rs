@@ -12,4 +12,5 @@ mod rest_resources;
 mod schedules;
 mod spark;
 mod sweeps;
+mod unhonoured;
 mod written_values;

@@ -117,8 +117,8 @@ fn schedule_file_overrides_its_job_and_reports_error_lines() {
     let used =
         read(good, "create_job: {job: job.yml, command: 'x ${{ inputs.c }}', inputs: {c: 3}}").unwrap();
     assert!(used.warnings.is_empty(), "{:?}", used.warnings);
-    let typo = read(good, "create_job: {job: job.yml, inputs: {c: 3}}").unwrap().warnings;
-    assert!(typo[0].to_string().contains("create_job.inputs.c: the job has no such input"), "{typo:?}");
+    let typo = read(good, "create_job: {job: job.yml, inputs: {c: 3}}").map(drop).unwrap_err();
+    assert!(typo.to_string().contains("create_job.inputs.c: the job has no such input"), "{typo}");
     let Some((Document::Command(merged), _)) = file.job else { panic!("a job") };
     assert_eq!(json!(merged)["inputs"], json!({"a": 1, "b": 3}));
     for (expression, rest, place, expected) in [

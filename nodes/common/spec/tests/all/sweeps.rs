@@ -110,5 +110,7 @@ fn sweep_errors_give_the_line_and_a_remedy() {
     }
     let slip =
         "search_space: {x: {type: loguniform, min_value: 1e-5, max_value: 0.1}}\nlimits: {timeout: 1h}";
-    assert!(compile(slip).unwrap().warnings[0].to_string().contains("write `min_value: -11.5129`"));
+    assert!(compile(slip).map(drop).unwrap_err().to_string().contains("write `min_value: -11.5129`"));
+    let meant = compile(&format!("{slip}\nsampling_algorithm: {{type: random, logbase: e}}")).unwrap();
+    assert!(meant.warnings.is_empty(), "{:?}", meant.warnings);
 }

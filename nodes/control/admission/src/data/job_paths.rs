@@ -263,16 +263,15 @@ impl DataPinner<'_> {
         Ok(())
     }
 
-    /// Adds a warning if `output` at `path` would overwrite versions of data assets. The job also keeps the warning for
-    /// its node, since nobody reads the response to a schedule's submission.
-    fn warn_of_overwrites(&mut self, job: &mut CommandJob, output: &str, path: &RemotePath) {
+    /// Records in the job which versions of data assets `output` at `path` would overwrite. A new job is refused for
+    /// them. The node of a stored one reports them, since nobody reads the response to a schedule's submission.
+    fn record_overwrites(&self, job: &mut CommandJob, output: &str, path: &RemotePath) {
         let versions = match self.earlier {
             Some(earlier) => earlier.pins.overwrites.get(output).cloned(),
             None => self.versions_at(path),
         };
         if let Some(versions) = versions {
             job.pins.overwrites.insert(output.to_owned(), versions);
-            self.warnings.extend(RemoteData::overwrite_warning(job, output));
         }
     }
 
@@ -280,10 +279,7 @@ impl DataPinner<'_> {
     fn versions_at(&self, path: &RemotePath) -> Option<String> {
         let written = PathBuf::from(path.url());
         let mut versions = self.places.remote_versions();
-        // For a pipeline step, ignore versions below the path: the step may be a sweep, whose trials write to new
-        // subdirectories. The step is admitted again with its final path.
-        versions
-            .retain(|(_, files)| written.starts_with(files) || !self.is_step && files.starts_with(&written));
+        versions.retain(|(_, files)| written.starts_with(files) || files.starts_with(&written));
         let (last, _) = versions.pop()?;
         Some(if versions.is_empty() { last } else { format!("{last} and {} more", versions.len()) })
     }
@@ -320,7 +316,7 @@ impl DataPinner<'_> {
                              other; put $TIDEGATE_ARRAY_INDEX into the names of their files"
                         ));
                     }
-                    self.warn_of_overwrites(job, name, &path);
+                    self.record_overwrites(job, name, &path);
                     self.remote.outputs.insert(name.to_owned(), *path);
                 }
                 DataPlace::Own(_) if output.mode == Some(OutputMode::Direct) => {

@@ -190,23 +190,35 @@ fn the_quota_of_a_static_pool_is_listed_with_the_vm_quotas() {
 }
 
 #[test]
-fn a_submission_warns_of_bounds_and_of_its_budget() {
+fn a_time_that_the_pool_would_shorten_is_refused_except_in_a_stored_schedule() {
+    let server = TestGateway::start();
+    assert_eq!(server.put("/pools/default", &build_pool(json!({}))).status, 200);
+    let ann = create(&server, "ann", "contributor", &["default"]);
+    let slow_stop = json!({"command": "true", "tidegate": {"grace_period": "1d"}});
+    let trigger = json!({"type": "cron", "expression": "0 0 1 1 *"});
+    let schedule = json!({"definition": {"trigger": trigger, "create_job": slow_stop}});
+    assert_eq!(send(&server, &ann, "PUT", "/schedules/yearly", &schedule).0, 201);
+    assert_eq!(server.put("/pools/default", &build_pool(json!({"limits": {"time": "2d"}}))).status, 200);
+
+    let slow_start = json!({"command": "true", "tidegate": {"prepare": "true", "prepare_timeout": "30d"}});
+    for (job, expected) in
+        [(slow_stop, "grace period of at most 15m"), (slow_start, "stops `prepare` after 2d")]
+    {
+        let (status, text) = submit(&server, &ann, "slow", job);
+        assert!(status >= 400 && text.contains(expected), "{text}");
+    }
+    let (status, text) = send(&server, &ann, "POST", "/schedules/yearly/trigger", &json!({}));
+    assert_eq!(status, 200, "{text}");
+}
+
+#[test]
+fn a_submission_warns_of_its_budget() {
     let (server, ann) = start_lab();
     let quota =
         json!({"unit": "gpus", "each_user": true, "allowance": {"budget": {"hours": 3, "period": "month"}}});
     assert_eq!(server.put("/run-quotas", &quota).status, 200);
-    let own = json!({"grace_period": "1d", "prepare": "true", "prepare_timeout": "30d"});
-    let (_, text) = submit(
-        &server,
-        &ann,
-        "greedy",
-        json!({"command": "true", "resources": {"gpus": 4}, "tidegate": own}),
-    );
-    for expected in
-        ["grace period of at most 15m", "stops `prepare` after 2d", "may use 4.0 hours of the budget"]
-    {
-        assert!(text.contains(expected), "{text}");
-    }
+    let (_, text) = submit(&server, &ann, "greedy", json!({"command": "true", "resources": {"gpus": 4}}));
+    assert!(text.contains("may use 4.0 hours of the budget"), "{text}");
     let (status, text) =
         submit(&server, &ann, "modest", json!({"command": "true", "resources": {"gpus": 3}}));
     assert!(status == 201 && !text.contains("budget"), "{text}");

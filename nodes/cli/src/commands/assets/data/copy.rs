@@ -9,7 +9,7 @@ use anyhow::Context as _;
 use indicatif::ProgressBar;
 use serde_json::json;
 use std::fs;
-use std::io;
+use std::io::{self, Read};
 use std::path::{Component, Path, PathBuf};
 use tidegate_api::{DataCopied, DataCopy, DataEntry};
 use tidegate_client::{Client, SharedServerBlobs};
@@ -19,6 +19,8 @@ use tidegate_store::{FolderTree, MissingEntries, TreeEntry};
 
 /// At most this many files of a datastore are fetched at once.
 const PARALLEL_DOWNLOADS: usize = 8;
+/// How much of two files is compared at a time.
+const COMPARED_BYTES: u64 = 1 << 20;
 
 pub(super) fn run(from: &str, to: &str, format: OutputFormat, client: &Client) -> Result<(), CliError> {
     let is_local = |path: &str| matches!(DataPath::parse(path), DataPath::Local(_));
@@ -63,6 +65,12 @@ fn upload(from: &Path, to: &str, client: &Client) -> Result<DataCopied, CliError
 /// continues where the first one ended.
 fn download(from: &str, to: &str, client: &Client) -> Result<DataCopied, CliError> {
     let listing = client.data_files(from, true, usize::MAX)?;
+    if listing.has_changed {
+        return Err(CliError::Usage(format!(
+            "the files of {from} have changed since this version was made; to copy them as they are now, give the `path` \
+             that `tidegate data show` prints"
+        )));
+    }
     let path = Path::new(to);
     let first = listing.items.first().filter(|_| listing.is_file);
     // When a single file is copied and `to` is not a directory, `to` is the new file name.
@@ -73,15 +81,11 @@ fn download(from: &str, to: &str, client: &Client) -> Result<DataCopied, CliErro
         _ => (path.to_owned(), first.map(|file| file.path.clone())),
     };
     let files: Vec<&DataEntry> = listing.items.iter().filter(|entry| !entry.is_folder).collect();
-    let mut done = DataCopied {
+    let done = DataCopied {
         to: name.as_ref().map_or(path.to_owned(), |name| folder.join(name)).display().to_string(),
         files: files.len() as u64,
         bytes: files.iter().map(|file| file.size).sum(),
-        warnings: Vec::from_iter(
-            listing
-                .has_changed
-                .then(|| format!("the files of {from} have changed since this version was made")),
-        ),
+        warnings: Vec::new(),
     };
     if let Some(digest) = listing.tree.as_ref().and_then(|tree| tree.parse().ok()) {
         let tree = FolderTree::decode(&list_blob(client, from, digest)?).map_err(anyhow::Error::from)?;
@@ -100,46 +104,76 @@ fn download(from: &str, to: &str, client: &Client) -> Result<DataCopied, CliErro
         bar.finish_and_clear();
         return Ok(done);
     }
-    let mut wanted = Vec::new();
+    let (mut wanted, mut present) = (Vec::new(), Vec::new());
     for file in &files {
         if !Path::new(&file.path).components().all(|part| matches!(part, Component::Normal(_))) {
             return Err(anyhow::anyhow!("`{}` cannot be the name of a file", file.path).into());
         }
         let target = folder.join(name.as_ref().unwrap_or(&file.path));
+        let below = if listing.is_file { "" } else { file.path.as_str() };
         match target.symlink_metadata() {
-            Ok(there) if there.is_file() && there.len() == file.size => {}
-            Ok(_) => {
-                return Err(anyhow::anyhow!(
-                    "{} exists already; move it away, or write to another directory",
-                    target.display()
-                )
-                .into());
-            }
-            Err(_) => wanted.push((if listing.is_file { "" } else { file.path.as_str() }, target)),
+            Ok(there) if there.is_file() && there.len() == file.size => present.push((below, target)),
+            Ok(_) => return Err(exists_already(&target)),
+            Err(_) => wanted.push((below, target)),
         }
     }
-    let kept = files.len() - wanted.len();
-    done.warnings.extend(
-        (kept > 0).then(|| format!("{} of the same name and size stayed as before", count(kept, "file"))),
-    );
-    fetch_all(from, &wanted, done.bytes, client)?;
-    Ok(done)
+
+    // The missing files come first, so that a download which is interrupted again and again makes progress.
+    let bar = progress("downloading", done.bytes);
+    let copied = for_each_file(&wanted, &|below, target| fetch(from, below, target, &bar, client))
+        .and_then(|()| for_each_file(&present, &|below, target| compare(from, below, target, &bar, client)));
+    bar.finish_and_clear();
+    copied.map(|()| done)
 }
 
-fn fetch_all(from: &str, wanted: &[(&str, PathBuf)], bytes: u64, client: &Client) -> Result<(), CliError> {
-    let bar = &progress("downloading", bytes);
-    let fetched = std::thread::scope(|scope| {
-        let work = |first| {
-            let mut share = wanted.iter().skip(first).step_by(PARALLEL_DOWNLOADS);
-            scope.spawn(move || share.try_for_each(|(below, target)| fetch(from, below, target, bar, client)))
+fn exists_already(target: &Path) -> CliError {
+    anyhow::anyhow!("{} exists already; move it away, or write to another directory", target.display()).into()
+}
+
+/// Does something with a file, given its path below the source and its local path.
+type FileWork<'a> = &'a (dyn Fn(&str, &Path) -> Result<(), CliError> + Sync);
+
+fn for_each_file(files: &[(&str, PathBuf)], work: FileWork<'_>) -> Result<(), CliError> {
+    std::thread::scope(|scope| {
+        let start = |first| {
+            let mut share = files.iter().skip(first).step_by(PARALLEL_DOWNLOADS);
+            scope.spawn(move || share.try_for_each(|(below, target)| work(below, target)))
         };
-        let threads: Vec<_> = (0..PARALLEL_DOWNLOADS).map(work).collect();
+        let threads: Vec<_> = (0..PARALLEL_DOWNLOADS).map(start).collect();
         threads
             .into_iter()
             .try_for_each(|thread| thread.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic)))
-    });
-    bar.finish_and_clear();
-    fetched
+    })
+}
+
+/// Fails unless `target` has the content of the remote file. Datastores have no common checksum, so it is read.
+fn compare(
+    from: &str,
+    below: &str,
+    target: &Path,
+    bar: &ProgressBar,
+    client: &Client,
+) -> Result<(), CliError> {
+    let name = target.display().to_string();
+    let mut remote = bar.wrap_read(client.data_file(from, below)?);
+    let mut local = fs::File::open(target).with_context(|| format!("cannot read {name}"))?;
+    loop {
+        let (mut theirs, mut ours) = (Vec::new(), Vec::new());
+        (&mut remote)
+            .take(COMPARED_BYTES)
+            .read_to_end(&mut theirs)
+            .map_err(|error| interrupted(&name, &error))?;
+        (&mut local)
+            .take(COMPARED_BYTES)
+            .read_to_end(&mut ours)
+            .with_context(|| format!("cannot read {name}"))?;
+        if theirs != ours {
+            return Err(exists_already(target));
+        }
+        if theirs.is_empty() {
+            return Ok(());
+        }
+    }
 }
 
 /// Downloads one file atomically, so that an interruption leaves no partial file.

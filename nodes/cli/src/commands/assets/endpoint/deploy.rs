@@ -117,6 +117,7 @@ fn if_found<T>(result: Result<T, ClientError>) -> Result<Option<T>, ClientError>
 impl DeployArgs {
     /// Reads the deployment, and adapts the environment of `--environment` to the nodes or refuses it.
     fn read_spec(&self, mut keys: Value, here: &Path, client: &Client) -> Result<DeploymentSpec, CliError> {
+        crate::commands::command_faults::check_commands(&keys)?;
         let mut spec = DeploymentSpec::from_json(&keys, Some(here))?;
         if let Some(typed) = &self.environment {
             if let Some(environment) = adapt_environment(client, &spec.job, typed)? {

@@ -111,6 +111,7 @@ impl KindCommands for DeploymentKind {
 /// Their paths are relative to `folder`.
 pub(super) fn gather(spec: DeploymentSpec, folder: &Path) -> Result<AssetFile, CliError> {
     let DeploymentSpec { name, endpoint, mut job, mut keys, model, warnings, .. } = spec;
+    SpecError::refuse_unhonoured(&warnings)?;
     print_warnings(&warnings);
     let Some((endpoint, name)) = endpoint.zip(name) else {
         let why = "a deployment needs `name` and `endpoint_name`; `tidegate deployment apply` also takes `--name` and `--endpoint`";

@@ -2,8 +2,9 @@
 
 use super::RunDownloadArgs;
 use super::outputs::{DownloadOutput, DownloadPlan, OutputSelection};
+use crate::error::CliError;
 use crate::invalid_argument::InvalidArgument;
-use crate::run_files::{describe_unlisted_deletions, stays_inside};
+use crate::run_files::{check_deletions, stays_inside};
 use std::path::Path;
 use tidegate_api::{RunDetails, WorkdirView};
 use tidegate_client::Client;
@@ -38,7 +39,7 @@ impl RunDownloadArgs {
         run: &RunDetails,
         outputs: ElementOutputs<'_>,
         plan: &mut DownloadPlan,
-    ) -> Vec<DownloadOutput> {
+    ) -> Result<Vec<DownloadOutput>, CliError> {
         let ElementOutputs { wanted, mut selected, view, place } = outputs;
         let name = &run.summary.name;
         let is_default =
@@ -78,9 +79,9 @@ impl RunDownloadArgs {
             && self.update
             && let Some(view) = view
         {
-            plan.note_once(name, "unlisted", describe_unlisted_deletions(name, &view));
+            check_deletions(name, &view)?;
             plan.deletions.push((place.to_owned(), view.deleted));
         }
-        selected
+        Ok(selected)
     }
 }

@@ -73,19 +73,20 @@ impl BatchAiTranslation {
             self.keys["tier"] = tier.into();
         }
         cluster.read("scaleSettings", |field| self.scale(field))?;
-        for (key, what) in [
-            ("userAccountSettings", "no account is made; `tidegate ssh RUN` leads into a run"),
-            (
-                "virtualMachineConfiguration",
-                "is left out; a pool of rented VMs names its image as `tidegate.image`",
-            ),
-            (
-                "subnet",
-                "is left out: the network belongs to the provider's account in the server's configuration",
-            ),
-        ] {
-            self.warn(cluster.get(key), what);
-        }
+        self.warn(
+            cluster.get("userAccountSettings"),
+            "no account is made; `tidegate ssh RUN` leads into a run",
+        );
+        self.refuse(
+            cluster.get("virtualMachineConfiguration"),
+            "the image of a Batch AI cluster",
+            "remove it; a pool of rented VMs names its image as `tidegate.image`",
+        );
+        self.refuse(
+            cluster.get("subnet"),
+            "the subnet of a cluster",
+            "remove it, and give it to the provider's account in the server's configuration",
+        );
         self.translate_node_setup(&cluster)
     }
 

@@ -182,10 +182,6 @@ impl BatchAiTranslation {
                 let stored = format!("batchai.{owner}.{name}");
                 let value = secret.required("value")?;
                 self.needs.secrets.push((stored.clone(), value.secret()?));
-                self.warn(
-                    Some(value),
-                    format!("becomes the secret {stored}, which each contributor of the workspace can use"),
-                );
                 format!("${{{{secrets.{stored}}}}}")
             };
             self.keys["environment_variables"][name] = reference.into();

@@ -89,7 +89,7 @@ impl BatchAiTranslation {
     fn mode(&mut self, volume: &Fields<'_>) -> Result<&'static str, SpecError> {
         for key in ["fileMode", "directoryMode"] {
             let unusual = volume.get(key).filter(|mode| mode.node.to_json() != "0777");
-            self.warn(unusual, "is left out: the datastore decides the modes of its files");
+            self.refuse(unusual, "modes for the files of a mount", "remove it; the datastore decides them");
         }
         let options = volume.text("mountOptions")?.unwrap_or_default();
         let options: Vec<&str> = options.split([' ', ',']).collect();

@@ -76,13 +76,12 @@ const ONE_LEARNER: &str = "the best model is that of one learner, and no ensembl
 const NO_NETWORKS: &str = "no neural network is trained";
 /// The keys that request an unsupported feature unless they are off, as the map, the key, and the reason for the
 /// warning.
-const IDLE: [(&str, &str, &str); 12] = [
+const IDLE: [(&str, &str, &str); 11] = [
     ("training", "enable_stack_ensemble", ONE_LEARNER),
     ("training", "enable_vote_ensemble", ONE_LEARNER),
     ("training", "stack_ensemble_settings", ONE_LEARNER),
     ("training", "ensemble_model_download_timeout_minutes", ONE_LEARNER),
     ("training", "enable_dnn_training", NO_NETWORKS),
-    ("training", "enable_onnx_compatible_models", "the model is saved for MLflow, not for ONNX"),
     ("training", "training_mode", "each trial has one node"),
     ("featurization", "enable_dnn_featurization", NO_NETWORKS),
     ("featurization", "dataset_language", "words are counted in the same way for all languages"),
@@ -147,6 +146,10 @@ pub(super) fn read(
     })?;
     if let Some(training) = own.read("training", |field| field.read_map(&TRAINING))? {
         settings["explain"] = json!(training.read("enable_model_explainability", Field::boolean)?);
+        let onnx = training.get("enable_onnx_compatible_models");
+        if let Some(field) = onnx.filter(|field| field.boolean().is_ok_and(|on| on)) {
+            warnings.push(field.unhonoured("the model is saved for MLflow, not for ONNX; remove this key"));
+        }
     }
     for (map, key, why) in IDLE {
         let is_off = |field: &Field<'_>| {

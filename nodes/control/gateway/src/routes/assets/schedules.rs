@@ -248,7 +248,7 @@ async fn complete(call: AssetCall<'_>, wanted: &mut AssetPut) -> ApiResult<()> {
         overlay(job, overrides);
     }
     let try_out = async {
-        let submissions = Submissions::new(&app.admission, caller.user(), SubmitPurpose::DryRun);
+        let submissions = Submissions::of_new_schedule(&app.admission, caller.user());
         // Run names contain the scheduled time, so a time in the far future cannot collide with an existing run.
         let request = request(asset, job, now() + (1 << 31), None);
         let job = admit_request(app, caller, &submissions, request, &String::new).await?.job;

@@ -31,17 +31,12 @@ impl SweepSnapshot {
             .collect()
     }
 
-    /// Returns a note if the `best` trial has diverged, or has ended with a worse value than its score. Most programs
+    /// Returns a note if the `best` trial has ended with a worse value than its score. Most programs
     /// save their last weights, which are not those of their best value.
     fn worse_end(&self, sweep: &SweepSettings, values: &[TrialValue], best: u32) -> Option<String> {
         let metric = sweep.metric.as_ref()?;
         let name = self.name(best);
         let last = values[best as usize].last?.value;
-        if !last.is_finite() {
-            return Some(format!(
-                "warning: {name} has diverged: its last {metric} is {last} (to rank trials by their last value, use {BY_LAST_VALUE})"
-            ));
-        }
         let score = values[best as usize].score?;
         if self.phases[best as usize].is_open() || (last - score).abs() <= NEGLIGIBLE_GAP * score.abs() {
             return None;

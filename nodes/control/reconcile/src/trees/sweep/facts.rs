@@ -226,9 +226,8 @@ impl SweepSnapshot {
             self.completed().next().is_some() && values.iter().all(|value| value.score.is_none());
         let Some(metric) = sweep.metric.as_ref().filter(|_| is_missing) else { return Ok(None) };
         if values.iter().any(|value| value.reports > 0) {
-            let which = if sweep.rules.score == TrialScore::Last { "each trial's last" } else { "each" };
             return Ok(Some(format!(
-                "{which} value of `{metric}` is NaN or infinite; see whether training diverges, and narrow the search space"
+                "each trial's last value of `{metric}` is NaN or infinite; see whether training diverges, and narrow the search space"
             )));
         }
         let names = self.load_logged_names(app).await?;
@@ -306,8 +305,9 @@ impl ObjectiveMetric {
         run: RunId,
         summary: Option<PointSummary>,
     ) -> ReconcileResult<Option<f64>> {
-        if self.score == TrialScore::Last {
-            return Ok(summary.map(|summary| summary.last.value).filter(|value| value.is_finite()));
+        let last = summary.map(|summary| summary.last.value).filter(|value| value.is_finite());
+        if last.is_none() || self.score == TrialScore::Last {
+            return Ok(last);
         }
         match summary.map(|summary| if self.goal == Goal::Minimize { summary.min } else { summary.max }) {
             Some(value) if value.is_infinite() => Ok(self.curve(history, run)?.best()),

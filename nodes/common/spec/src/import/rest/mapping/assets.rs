@@ -91,7 +91,7 @@ const ASSET: FieldTable = &[
     ("description", Same),
     ("tags properties", LABELS),
     ("isAnonymous isArchived provisioningState stage", ReadOnly),
-    ("autoDeleteSetting", Idle("a version is kept until it is deleted")),
+    ("autoDeleteSetting", Refused("a version is kept until you delete it")),
 ];
 
 pub(super) const ENVIRONMENT: FieldForm = Map(&[("properties>", Map(OF_ENVIRONMENT)), RESOURCE]);

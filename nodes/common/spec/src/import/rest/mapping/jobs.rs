@@ -96,7 +96,7 @@ const DATA_OUTPUT: FieldTable = &[
     ("jobOutputType>type", Or("uri_folder", &Same)),
     // A job uses `assetName` and `assetVersion`, while a step uses `name` and `version`.
     ("uri>path assetName>name assetVersion>version name version", Text),
-    ("autoDeleteSetting", Idle("outputs are kept as long as their run")),
+    ("autoDeleteSetting", Refused("outputs are kept as long as their run")),
     ("", With(PORT)),
 ];
 const BOUND_OUTPUT: FieldTable =

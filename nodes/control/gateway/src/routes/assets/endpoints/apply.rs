@@ -143,6 +143,7 @@ async fn complete_endpoint(
 ) -> ApiResult<LabelChanges> {
     check_name(&asset.name)?;
     let spec = EndpointSpec::from_json(keys).map_err(|error| bad_spec("definition.", &[error]))?;
+    SpecError::refuse_unhonoured(&spec.warnings).map_err(|error| bad_spec("definition.", &[error]))?;
     let table = app.serving.refresh(&app.controller).await?;
     let known = table.endpoints.get(asset).map(|routed| &*routed.stored);
     require_owner(app, caller, asset).await?;
@@ -208,6 +209,7 @@ async fn complete_deployment(
 ) -> ApiResult<(AssetKey, LabelChanges)> {
     let (endpoint_name, name) = split(&asset.name)?;
     let spec = DeploymentSpec::from_json(keys, None).map_err(|error| bad_spec("definition.", &[error]))?;
+    SpecError::refuse_unhonoured(&spec.warnings).map_err(|error| bad_spec("definition.", &[error]))?;
     let (table, endpoint) = load_owned(app, caller, &asset.workspace, endpoint_name).await?;
     let known = table.deployments.get(asset).map(|routed| &routed.stored);
     if known.is_some_and(|stored| stored.is_deleted()) {
