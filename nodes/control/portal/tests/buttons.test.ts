@@ -1,6 +1,7 @@
 // Tests that a button does what its dialog said: what its command does, and to the target with which it was opened.
 import assert from "node:assert/strict";
 import { after, test } from "node:test";
+import type { Schema } from "../web/frame/api";
 import { openSignedIn, visit } from "./browser";
 import { until } from "./cluster";
 import { type ButtonCase, compareWithCommands, confirm, findRow, openDialog } from "./dialogs";
@@ -78,6 +79,25 @@ const CASES: Record<string, ButtonCase> = {
   "pause a schedule": { ...ofSchedule, reset: `${SCHEDULE} resume nightly`, button: "Pause" },
   "resume a schedule": { ...ofSchedule, reset: `${SCHEDULE} pause nightly`, button: "Resume" },
   "delete a schedule": { ...ofSchedule, reset: `${SCHEDULE} resume nightly`, button: "Delete" },
+  "register a model": {
+    reset: "tidegate model delete fresh --yes || true",
+    path: "/runs/done",
+    button: "Register model",
+    fields: { "Model name": "fresh" },
+    read: async () => (await get("/models")).items.map(({ name, definition }: Schema<"ModelView">) => [name, definition?.path]),
+  },
+  "delete a version of data": {
+    reset: "tidegate data register leaves ../files",
+    path: "/data/leaves",
+    button: "Delete",
+    read: readItems("/data", "name"),
+  },
+  "delete an endpoint": {
+    reset: "echo '{name: shop, auth_mode: key}' > shop.yml; tidegate endpoint apply shop.yml",
+    path: "/endpoints/shop",
+    button: "Delete",
+    read: readItems("/endpoints", "name"),
+  },
   "set an alias": {
     reset: "tidegate model set pets:1 --alias champion",
     path: "/models/pets",

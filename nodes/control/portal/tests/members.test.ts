@@ -1,7 +1,7 @@
 // Tests what the members of a lab see of their share, their queue, their bookings, their notifications and their home.
 import assert from "node:assert/strict";
 import { after, test } from "node:test";
-import { findViolations } from "./browser";
+import { findViolations, visit } from "./browser";
 import { compareWithCommands, confirm, openDialog } from "./dialogs";
 import { startLab } from "./lab";
 
@@ -65,6 +65,61 @@ test("a run behind a booking is started by its suggestion", async () => {
   const page = await lab.open("ann", "/runs/long");
   await confirm(await openDialog(page.locator(".suggestion", { hasText: "until the booking needs" }), "Apply"));
   await lab.waitFor("long-2", "Completed");
+});
+
+test("an operator raises a team's limit from the run that waits for it, as by its command", async () => {
+  const reset = "tidegate quota set gpus --for-team nlp --pool lab --nominal 0 --borrowing-limit 1 --budget 900/week";
+  await lab.sh(reset);
+  await lab.runAs("ben", "tidegate submit --name holder -p lab --gpus 1 --time 1h -- sleep 900");
+  await lab.waitFor("holder", "Running");
+  const submit = `TIDEGATE_TOKEN=${lab.tokens.ben} tidegate submit --name limited -p lab --gpus 1 --time 1h -- true`;
+  await compareWithCommands(await lab.open("admin", "/teams"), lab.sh, {
+    reset: `tidegate run wait limited && tidegate run delete limited --yes; ${reset}; ${submit}`,
+    path: "/runs/limited",
+    within: (page) => page.locator(".reasons"),
+    button: "Apply",
+    read: async () =>
+      (await lab.query("quota list")).run_quotas.map(({ pool, allowance }: Record<string, unknown>) => [pool, allowance]),
+  });
+  await lab.waitFor("limited", "Completed");
+  await lab.sh("tidegate run cancel holder; tidegate quota set gpus none --for-team nlp --pool lab");
+});
+
+test("a session that has reached its time limit says so, and has its notes once", async () => {
+  await lab.runAs("ann", "tidegate submit --name brief -p lab --cpus 1 --time 1s -- tidegate inside session");
+  await lab.waitFor("brief", "Failed");
+  const page = await lab.open("ann", "/runs/brief");
+  await page.getByText("The session has reached its time limit").waitFor();
+  assert.equal(await page.getByText("the session works in your home").count(), 1);
+});
+
+test("a node is drained and resumed, a session extended and notifications saved, as by their commands", async () => {
+  const page = await lab.open("admin", "/teams");
+  const [{ node }] = (await lab.query("gpu list")).items;
+  const ofNode = { path: `/nodes/${node}`, read: async () => (await lab.query(`node show ${node}`)).state };
+  await compareWithCommands(page, lab.sh, { ...ofNode, reset: `tidegate node resume ${node}`, button: "Drain" });
+  await page.getByText("It is drained, so no new run starts here").waitFor();
+  await compareWithCommands(page, lab.sh, { ...ofNode, reset: `tidegate node drain ${node}`, button: "Resume" });
+
+  await lab.sh("tidegate submit --name later -p lab --cpus 1 --time 1h --hold -- tidegate inside session");
+  await compareWithCommands(page, lab.sh, {
+    reset: "tidegate run set later time=1h",
+    path: "/runs/later",
+    button: "Extend",
+    fields: { By: "2" },
+    read: async () => (await lab.query("run show later")).timeout,
+  });
+  await lab.sh("tidegate run cancel later");
+
+  await lab.sh("tidegate notify set --weekly-report off");
+  await visit(page, "/notifications");
+  await page.getByLabel("Weekly report of waste").selectOption("all");
+  const dialog = await openDialog(page, "Save");
+  const command = await dialog.locator(".command code").textContent();
+  await confirm(dialog);
+  const saved = await lab.query("notify show");
+  await lab.sh(`tidegate notify set --weekly-report off; ${command}`);
+  assert.deepEqual([saved.weekly_report, await lab.query("notify show")], ["all", saved]);
 });
 
 test("an open form of notifications saves only what was changed in it", async () => {

@@ -113,6 +113,29 @@ test("a new key works in the shown command until it is revoked, and its caller d
   assert.match(await sh(call), /^HTTP\S+ 401/);
 });
 
+test("a new endpoint is what its command makes", async () => {
+  const read = async () => {
+    const { items } = await request("/api/v1/deployments");
+    if (!items.some(({ name }: { name: string }) => name === "plain.default")) return undefined;
+    const { pinned, ...settings } = (await request("/api/v1/deployments/plain.default/versions/latest")).definition;
+    const { traffic, keys } = await request("/api/v1/endpoints/plain/status");
+    return { settings, traffic, keys };
+  };
+  await compareWithCommands(await openSignedIn(cluster, "/endpoints"), sh, {
+    reset:
+      "tidegate endpoint delete plain --yes || true; while tidegate deployment list | grep -q plain || tidegate list --state Running | grep -q plain; do sleep 0.1; done",
+    path: "/models/times",
+    button: "Deploy",
+    fields: {
+      Endpoint: "plain",
+      "Serve with": "command",
+      Command: "python3 -m http.server -b 127.0.0.1 $TIDEGATE_PORT",
+      Pool: "cpu",
+    },
+    read,
+  });
+});
+
 test("a colleague is told before confirming that the endpoint is not theirs", async () => {
   const { token } = JSON.parse(await sh("tidegate user create ann --role contributor -o json"));
   const dialog = await openDialog(await openSignedIn(cluster, "/models/times", `--token ${token}`), "Deploy");

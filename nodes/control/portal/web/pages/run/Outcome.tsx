@@ -131,11 +131,18 @@ function Output({ run, summary: { state, result, failures, log } }: { run: Detai
       </Card>
     );
   }
+  // The page shows the notes of a session by themselves, and they are often all that its log has.
+  const isSession = flatten(run.job).command?.includes(SESSION_COMMAND);
+  const isNote = (line: string) => isSession && run.notes.some((note) => line === `[tidegate: ${note}]`);
+  const streams = log.streams
+    .map(({ stream, lines }) => ({ stream, lines: lines.filter((line) => !isNote(line)) }))
+    .filter(({ lines }) => lines.length > 0);
+  if (streams.length === 0 && isSession) return null;
   const whose = [log.run !== run.name && log.run, log.element_name].filter(Boolean).join(", ");
   const whole = link(route`/runs/${log.run}`, { workspace: run.workspace, element: log.element || undefined, tab: "logs" });
   return (
     <Card title={`Last lines${whose && `: ${whose}`}`} actions={<a href={whole}>View full log</a>}>
-      {log.streams.map(({ stream, lines }) => {
+      {streams.map(({ stream, lines }) => {
         const label = stream === "stderr" ? "Errors and warnings (stderr)" : "Output (stdout)";
         return (
           <div key={stream} class="stack compact">

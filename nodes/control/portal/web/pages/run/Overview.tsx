@@ -62,7 +62,7 @@ export function Overview({ run }: Props) {
       {hasFailures && <Outcome run={run} />}
       {isSession && !hasEnded(run.state) && <SessionCard run={run} />}
       <Stall run={run} />
-      {[...new Set(run.notes)].map((note) => (
+      {run.notes.map((note) => (
         <Notice key={note}>
           <Sentence text={note} />
         </Notice>

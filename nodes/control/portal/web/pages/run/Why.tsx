@@ -6,6 +6,7 @@ import {
   count,
   duration,
   Equivalent,
+  escapeInvisible,
   get,
   go,
   LOCAL_TIME,
@@ -97,6 +98,7 @@ export function Advice({ advice, run, done }: { advice: Schema<"AdviceView">; ru
     };
     return (
       <Action {...remedy} label="Apply" look="primary" run={apply}>
+        {remedy.detail && <code>{escapeInvisible(remedy.detail)}</code>}
         {remedy.successor && (
           <p>
             This cancels {run.name}, and submits its job again as {remedy.successor}.
@@ -145,7 +147,7 @@ export function Advice({ advice, run, done }: { advice: Schema<"AdviceView">; ru
                     )}
                     {details.begin && <span class="muted">{LOCAL_TIME.format(details.begin / 1000)}</span>}
                   </span>
-                  {run && reason.action && applyButton(findRemedy(reason.action, run))}
+                  {run && applyButton(findRemedy(reason, run))}
                 </div>
                 <Runs before="Runs:" names={runs ?? (details.run && details.run !== run?.name ? [details.run] : [])} />
               </li>

@@ -7,6 +7,8 @@ type UserAction = Record<string, unknown>;
 type Step = { needs: Schema<"RoleName">; isOfCluster?: boolean; send: () => Promise<unknown> };
 export type Remedy = {
   title: string;
+  /** Says what is changed, if the title does not. */
+  detail?: string;
   commands: string[];
   needs: Schema<"RoleName">;
   workspace: string;
@@ -15,19 +17,20 @@ export type Remedy = {
   run: () => Promise<unknown>;
 };
 
-/** For the `action` of a reason. */
-export function findRemedy(action: UserAction, run: Run): Remedy | undefined {
+/** Returns the remedy for the `action` of a reason, if it has one. */
+export function findRemedy({ action, hint }: Schema<"Reason">, run: Run): Remedy | undefined {
+  const step = action && buildStep(action, run);
+  if (!step) return undefined;
+  const rest = { needs: step.needs, workspace: step.isOfCluster ? "" : run.workspace, run: step.send };
   const [verb = "", noun = ""] = String(action.kind).split("_");
-  const name = action[noun];
-  const step = buildStep(action, run);
-  if (!step || typeof name !== "string" || !["release", "resume"].includes(verb)) return undefined;
-  return {
-    title: `${verb === "release" ? "Release" : "Resume"} ${noun} ${name}`,
-    commands: [command(noun, verb, name, ...inWorkspace(run.workspace))],
-    needs: step.needs,
-    workspace: run.workspace,
-    run: step.send,
-  };
+  if (verb === "set") {
+    // Only a user who may raise the quota is given the command, which has the new amounts.
+    const line = /`(tidegate quota set [^`]*)`/.exec(hint ?? "")?.[1];
+    return line ? { ...rest, title: "Raise the quota", detail: line, commands: [line] } : undefined;
+  }
+  const name = String(action[noun]);
+  const title = `${verb === "release" ? "Release" : "Resume"} ${noun} ${name}`;
+  return { ...rest, title, commands: [command(noun, verb, name, ...inWorkspace(run.workspace))] };
 }
 
 export function combineRemedies(suggestion: Schema<"SuggestionView">, run: Run, title: string): Remedy | undefined {
@@ -83,6 +86,8 @@ function buildStep({ kind, ...to }: UserAction, run: Run): Step | undefined {
       return post("operator", route`/pools/${String(to.pool)}/set`, { changes: [`max_instances=${to.max_instances}`] });
     case "set_quota":
       return { needs: "operator", isOfCluster: true, send: () => send("PUT", "/quotas", to) };
+    case "set_run_quota":
+      return { needs: "operator", send: () => setRunQuota(to as RunQuotaAction) };
     case "set_max_running":
       return { needs: "operator", isOfCluster: true, send: () => setMaxRunning(String(to.workspace), to.max_running) };
     default:
@@ -95,4 +100,32 @@ async function setMaxRunning(workspace: string, max_running: unknown) {
   const { items } = await get<Paged<Schema<"WorkspaceView">>>("/workspaces");
   const { max_open } = items.find(({ name }) => name === workspace) ?? {};
   return send("PUT", route`/workspaces/${workspace}`, { max_open, max_running });
+}
+
+/** The scheduler's own form of a quota of runs. A variant with a value is a map with one key. */
+type RunQuotaAction = {
+  key: {
+    scope: Pick<Schema<"RunQuotaPut">, "class" | "partition" | "except_classes" | "except_partitions"> & {
+      workspace: string;
+      pools: "all" | { named: string };
+      unit: string | { gpus_of_model: string };
+    };
+    holder: "everyone" | "each_user" | { team: string } | { user: string };
+  };
+  allowance: Schema<"QuotaAllowance">;
+};
+
+const UNITS: Record<string, string> = { running_runs: "runs", queued_runs: "queued", memory_gib: "memory" };
+
+function setRunQuota({ key: { scope, holder }, allowance }: RunQuotaAction) {
+  const { workspace, pools, unit, ...places } = scope;
+  const { budget } = allowance;
+  const body: Schema<"RunQuotaPut"> = {
+    ...places,
+    ...(typeof holder === "string" ? { each_user: holder === "each_user" } : holder),
+    unit: typeof unit === "string" ? (UNITS[unit] ?? unit) : `gpus:${unit.gpus_of_model}`,
+    pool: pools === "all" ? undefined : pools.named,
+    allowance: { ...allowance, budget: budget && { hours: budget.vcpu_hours, period: budget.period } },
+  };
+  return send("PUT", "/run-quotas", body, { workspace });
 }
