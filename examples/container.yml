@@ -1,5 +1,4 @@
-# A command in a container image. `containers = true` below `[preparation]` in the server's file turns containers on; without it,
-# the command uses the programs of its node, and `tidegate run show` says so.
+# A command in a container image. Its node needs podman or docker.
 #   tidegate submit examples/container.yml --stream
 $schema: https://azuremlschemas.azureedge.net/latest/commandJob.schema.json
 command: echo "$GREETING from $(. /etc/os-release; echo $NAME)"

@@ -1,7 +1,6 @@
-# A command in a container image that its node builds from the folder `image`. `containers = true` below `[preparation]` in the
-# server's file turns that on; without it, the command uses the programs of its node, and `tidegate submit` says so.
+# A command in a container image that its node builds from the folder `image`, with podman or docker.
 #   tidegate submit examples/image.yml --stream
 $schema: https://azuremlschemas.azureedge.net/latest/commandJob.schema.json
-command: echo "$(. /etc/os-release; echo $NAME), jq $(jq --version || echo is missing)"
+command: echo "$(. /etc/os-release; echo $NAME), jq $(jq --version)"
 environment:
   build: {path: image}

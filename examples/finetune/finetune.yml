@@ -1,5 +1,5 @@
 # Fine-tunes a real language model, distilgpt2 from huggingface.co, on low-priority nodes. A node that is taken away costs
-# a few steps: the next one goes on from the checkpoint. Nodes need `preparation.conda = true` in the server's file, and
+# a few steps: the next one goes on from the checkpoint. Nodes need
 # micromamba, mamba or conda. A node with a GPU gets the build of PyTorch for its driver.
 #   tidegate pool apply examples/pools/low-priority.yml
 #   tidegate submit examples/finetune/finetune.yml --stream --name finetune

@@ -229,7 +229,7 @@ def test_a_batch_endpoint_scores_with_an_mlflow_model_without_code(client: tideg
     variables = {"PATH": f"{Path(tool('mlflow3')).parent}:/usr/bin:/bin"}
     deployment = {"endpoint_name": "e", "name": "d", "model": {"path": "model"}, "environment_variables": variables}
     # The packages of this machine, in place of those of the model's conda.yaml.
-    Path("d.yml").write_text(json.dumps({**deployment, "environment": "azureml:any"}))
+    Path("d.yml").write_text(json.dumps({**deployment, "environment": "host"}))
     assert "created" in cli_output(client, "batch-endpoint", "apply", "--name", "e")
     assert "created" in cli_output(client, "batch-deployment", "apply", "d.yml")
     run = client.invoke_batch("e", "new.csv", name="no-code")

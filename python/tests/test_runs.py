@@ -186,7 +186,7 @@ def test_a_value_from_the_shell_stays_out_of_arguments_and_jobs(client, monkeypa
     env = {"COLOUR": os.environ["COLOUR"], "SIZE": "large"}
     assert build_command_line("true", {"env": env})[0] == ["--env=COLOUR", "--env=SIZE=large", "--", "true"]
     check = 'test "$(echo $COLOUR | tr a-z A-Z)" = "DARK BLUE"'
-    step = {"command": check, "environment": "azureml:python@latest", "environment_variables": env}
+    step = {"command": check, "environment_variables": env}
     for run in (client.submit(check, env=env), client.submit({"type": "pipeline", "jobs": {"step": step}})):
         run.wait()
         job = str(client.request("GET", f"/runs/{run.name}/job")["job"])

@@ -13,7 +13,7 @@ mod webhook;
 
 pub use crate::event::ReleaseReason;
 pub use crate::job::{After, DependsOn, OnDisconnect, Scheduling, Submit};
-pub use asset::{AssetChange, AssetCommand, ExpectedAsset};
+pub use asset::{AssetChange, AssetCommand, ExpectedAsset, MigratedVersion};
 pub use client::{ClientCommand, ClusterDrain, Outcome, RunSelector, UserRequest};
 pub use configuration::{ConfigCommand, ConfigFile};
 pub use observation::Observation;

@@ -113,7 +113,7 @@ pub use state::State;
 pub use tidegate_types::csv;
 #[doc(inline)]
 pub use tidegate_types::{
-    access, action, allowance, asset, duration, event, every_asset_kind, gpu_model, gpu_record, gpus, ids,
-    isolation, job, machine, message, notification, partition, policy, refusal, resources, run_quota,
-    run_rules, sorting, stall, time, version,
+    access, action, allowance, asset, build_tools, duration, event, every_asset_kind, gpu_model, gpu_record,
+    gpus, ids, isolation, job, machine, message, notification, partition, policy, refusal, resources,
+    run_quota, run_rules, sorting, stall, time, version,
 };

@@ -7,6 +7,7 @@ pub mod assets;
 pub mod authority;
 mod bands;
 pub mod bookings;
+mod build_tools;
 pub mod check;
 pub mod claims;
 pub mod configuration;
@@ -427,7 +428,9 @@ impl State {
 
     /// Returns whether both the machine and the agent of a node meet the requirements of a run.
     pub(crate) fn fulfils(&self, node: NodeId, run: RunId) -> bool {
-        self.is_suitable_machine(node, run) && !self.is_agent_too_old(node, run)
+        self.is_suitable_machine(node, run)
+            && !self.is_agent_too_old(node, run)
+            && self.find_missing_tools(node, run).is_empty()
     }
 
     /// Returns whether the agent of a node is of a release that could not honour all of a run's job.

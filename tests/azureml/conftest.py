@@ -15,7 +15,7 @@ from azure.ai.ml.entities import AmlCompute
 
 import tidegate
 
-#: The server prepares no environments, so runs have the machine's Python.
+#: The server maps it, like the image `python`, to an empty directory, so runs have the machine's Python.
 ENVIRONMENT = "AzureML-sklearn-1.5@latest"
 
 
@@ -56,9 +56,10 @@ def ml(tmp_path_factory: pytest.TempPathFactory) -> Iterator[MLClient]:
         if name.startswith(("TIDEGATE_", "XDG_")) and name != "TIDEGATE_BIN":
             del os.environ[name]
     os.environ.update(HOME=str(home), no_proxy="*")
-    config = write(
-        f"{home}/server.toml", f'http.tls = true\ndatastores.allow = [{{hosts = ["a.blob.invalid"], folders = ["{home.parent}"]}}]'
-    )
+    (home / "empty/bin").mkdir(parents=True)
+    allowed = f'datastores.allow = [{{hosts = ["a.blob.invalid"], folders = ["{home.parent}"]}}]'
+    mapped = "".join(f'environments."{name}".venv = "empty"\n' for name in ["AzureML-sklearn-1.5", "sklearn-1.5", "python", "automl"])
+    config = write(f"{home}/server.toml", f"http.tls = true\n{allowed}\n{mapped}")
     up = [tidegate.program(), "up", "-o", "json", "--http=127.0.0.1:0", "--on-sigterm=stop", "--config", config]
     with subprocess.Popen(up, stdout=subprocess.PIPE) as server:
         try:

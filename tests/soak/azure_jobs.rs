@@ -60,9 +60,6 @@ fn start(podman: &Podman, uv: &Path) -> Result<TestCluster> {
 [workers]
 uv = {uv:?}
 pass_environment = {passed:?}
-[preparation]
-conda = true
-containers = true
 [mirrors]
 "library/python:latest" = {IMAGE:?}
 "library/python:3.11.6" = {IMAGE:?}

@@ -20,7 +20,6 @@ command: |
   tr '\\000-\\377' '\\002-\\377\\000\\001' < ${{inputs.data}} | head -c 200000000 > outputs/second
 inputs:
   data: {type: uri_file, path: data.bin}
-environment: azureml:any
 compute: large
 ";
 

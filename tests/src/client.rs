@@ -54,6 +54,17 @@ impl TestCluster {
         self.apply_as("pool", yaml)
     }
 
+    /// Maps environments or images to an empty virtual environment, so that their runs have the programs of this machine.
+    pub fn map_environments(&self, names: &[&str]) -> Result<()> {
+        let venv = self.home().path().join(".empty-venv");
+        fs::create_dir_all(venv.join("bin"))?;
+        let value = format!("{{ venv = '{}' }}", venv.display());
+        for name in names {
+            self.tidegate(["config", "set", &format!("environments.{name}"), &value])?.succeeded()?;
+        }
+        Ok(())
+    }
+
     /// Applies the file of a datastore.
     pub fn apply_datastore(&self, yaml: &str) -> Result<()> {
         self.apply_as("datastore", yaml)

@@ -16,6 +16,10 @@ use crate::{
     nodes, processes, reserve_port, wait,
 };
 
+/// The lines of a server's configuration that hide uv, conda and the container engines of this machine.
+pub const WITHOUT_BUILD_TOOLS: &str = "workers.uv = '/no/such/uv'\npreparation.conda_program = '/no/such/conda'\n\
+                                       preparation.container_program = '/no/such/podman'\n";
+
 /// How many bytes of the server's log an error shows.
 const LOG_SHOWN: usize = 8 << 10;
 /// Time limit for a server to drain and stop.
@@ -98,9 +102,9 @@ impl TestCluster {
             .stdin(Stdio::null())
             .stdout(stdout)
             .stderr(log);
-        // The default configuration hides the host's `uv`, with which nodes would download the packages that jobs name.
+        // The default configuration hides the host's build tools, with which nodes would download what jobs name.
         if !self.options.arguments.iter().any(|arg| arg.to_string_lossy().starts_with("--config")) {
-            command.arg("--config").arg(self.home.write(".without-uv.toml", "workers.uv = '/no/such/uv'\n")?);
+            command.arg("--config").arg(self.home.write(".without-tools.toml", WITHOUT_BUILD_TOOLS)?);
         }
         let server = command.spawn().with_context(|| format!("cannot start {}", self.program.display()))?;
         self.server = Some(server);

@@ -7,7 +7,7 @@
 //!
 //! let mut cluster = TestCluster::up()?;
 //! cluster.apply(r#"{name: small, type: amlcompute, size: Standard_D2s_v3, max_instances: 2}"#)?;
-//! let job = cluster.job("command: sleep 60\nenvironment: azureml:any\ncompute: small\n")?;
+//! let job = cluster.job("command: sleep 60\ncompute: small\n")?;
 //! cluster.tidegate(["submit", &job, "--name", "nap"])?.succeeded()?;
 //! cluster.wait_for_state("nap", "Running")?;
 //! cluster.kill_controller()?;
@@ -56,6 +56,7 @@ pub use attempt_journal::{AttemptJournal, JournaledAttempt};
 pub use binary::tidegate_binary;
 pub use caller::TestCaller;
 pub use cluster::TestCluster;
+pub use cluster::WITHOUT_BUILD_TOOLS;
 pub use command_result::CommandResult;
 pub use faults::requirements::has as has_programs;
 pub use folder_machine::{FolderMachine, wait_for_machine};

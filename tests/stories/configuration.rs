@@ -73,18 +73,16 @@ fn a_config_change_reaches_existing_nodes_and_invalid_values_are_refused() -> Re
     cluster.wait_for_nodes("one", 1)?;
     let job =
         cluster.job("command: echo \"in [$VIRTUAL_ENV]\"\nenvironment: azureml:mine\ncompute: one\n")?;
-    let run = |cluster: &TestCluster| {
-        anyhow::Ok(cluster.tidegate(["submit", &job, "--stream"])?.succeeded()?.stdout)
-    };
+    let submit = |cluster: &TestCluster| cluster.tidegate(["submit", &job, "--stream"]);
     home.write("venv/bin/python", "")?;
     let venv = home.path().join("venv").display().to_string();
-    ensure!(!run(&cluster)?.contains(&venv));
+    submit(&cluster)?.ended_with(3)?;
     cluster
         .tidegate(["config", "set", "environments.mine", &format!("{{ venv = '{venv}' }}")])?
         .succeeded()?;
-    ensure!(run(&cluster)?.contains(&venv));
+    ensure!(submit(&cluster)?.succeeded()?.stdout.contains(&venv));
     cluster.tidegate(["config", "unset", "environments.mine"])?.succeeded()?;
-    ensure!(!run(&cluster)?.contains(&venv));
+    submit(&cluster)?.ended_with(3)?;
 
     for (key, value, expected) in [
         ("workers.lost_after", "1", "from 3 to"),

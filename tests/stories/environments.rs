@@ -5,6 +5,7 @@ mod admission;
 mod clients;
 mod gpu_health;
 mod gpus;
+mod joined_machines;
 mod messages;
 mod registered;
 mod without_uv;

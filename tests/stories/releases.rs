@@ -19,8 +19,7 @@ fn open_format(format: u32, home: &TestHome) -> Result<TestCluster> {
 
 /// A new run works on an old pool. It and the `old` run are still there after a restart with the format of this build.
 fn check_upgrade(mut cluster: TestCluster, pool: &str, old: &str) -> Result<()> {
-    let job =
-        cluster.job(&format!("command: echo new\nenvironment: azureml:any\ncompute: azureml:{pool}\n"))?;
+    let job = cluster.job(&format!("command: echo new\ncompute: azureml:{pool}\n"))?;
     cluster.tidegate(["submit", &job, "--name", "new", "--stream"])?.succeeded()?;
     cluster.stop()?;
     assert_eq!(fs::read_to_string(cluster.data().join("format"))?, "tidegate 12\n");

@@ -38,7 +38,7 @@ pub(crate) const POOL: &str = "{name: small, type: amlcompute, size: Standard_D2
 /// A job for [`POOL`] with this command and more keys.
 pub(crate) fn job(command: &str, more: &str) -> String {
     let lines: String = command.lines().map(|line| format!("  {line}\n")).collect();
-    format!("command: |\n{lines}environment: azureml:any\ncompute: small\n{more}")
+    format!("command: |\n{lines}compute: small\n{more}")
 }
 
 /// Sends a request with the server's token.

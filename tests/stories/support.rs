@@ -13,7 +13,7 @@ fn a_run_completes_although_controller_and_agent_are_killed() -> Result<()> {
     cluster.apply(POOL)?;
     let job = cluster.job(
         "command: echo begun; while [ ! -e outputs/go ]; do sleep 0.05; done; echo ended\n\
-         environment: azureml:any\ncompute: small\n",
+         compute: small\n",
     )?;
     cluster.tidegate(["submit", &job, "--name", "story"])?.succeeded()?;
     cluster.wait_for_state("story", "Running")?;
@@ -46,7 +46,7 @@ fn a_run_completes_although_controller_and_agent_are_killed() -> Result<()> {
 fn a_dropped_cluster_leaves_no_processes_or_files() -> Result<()> {
     let mut cluster = TestCluster::up()?;
     cluster.apply(POOL)?;
-    let job = cluster.job("command: sleep 1000 & sleep 1000\nenvironment: azureml:any\ncompute: small\n")?;
+    let job = cluster.job("command: sleep 1000 & sleep 1000\ncompute: small\n")?;
     cluster.tidegate(["submit", &job, "--name", "nap"])?.succeeded()?;
     cluster.wait_for_state("nap", "Running")?;
     cluster.kill_controller()?;

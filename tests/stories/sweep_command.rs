@@ -117,7 +117,7 @@ fn automl_prints_the_report_of_a_trial_once() -> Result<()> {
     cluster.home().write("work/mock/flaml.py", mock)?;
     let path = cluster.home().path().join("work/mock");
     let line = format!(
-        "automl --target kind --trials 2 --set environment=azureml:own --env PYTHONPATH={} rows.csv",
+        "automl --target kind --trials 2 --set environment=host --env PYTHONPATH={} rows.csv",
         path.display()
     );
     let ran = run_line(&cluster, &line)?;
@@ -160,11 +160,10 @@ fn errors_of_sweep_and_automl_suggest_a_fix() -> Result<()> {
         ("automl --target price --dry-run rows.csv", 0, "the task is regression"),
         ("automl --target kind --dry-run rows.csv", 0, "the task is classification"),
         ("automl --target kind --learners lightgmb rows.csv", 2, "light_gbm"),
-        ("automl --target kind rows.csv", 3, "pip install uv"),
         (
-            "automl --target kind --trials 1 --set environment=azureml:own --env PYTHONPATH=old rows.csv",
+            "automl --target kind --trials 1 --set environment=host --env PYTHONPATH=old rows.csv",
             1,
-            "tidegate config set preparation.conda true",
+            "remove `environment` from the job",
         ),
         ("submit text.yml", 2, "the task `text_ner`"),
         ("submit table.yml", 2, "table.yml:4:"),

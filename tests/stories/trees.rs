@@ -22,7 +22,6 @@ fn step(command: &str, needs: &[&str]) -> Value {
         |need: &&str| ((*need).to_owned(), Value::from(format!("${{{{parent.jobs.{need}.outputs.o}}}}")));
     json!({
         "command": format!("{command} && echo $TIDEGATE_RUN > ${{{{outputs.o}}}}/by"),
-        "environment": "azureml:any",
         "compute": "four",
         "resources": {"cpus": 1},
         "inputs": needs.iter().map(input).collect::<serde_json::Map<_, _>>(),

@@ -50,7 +50,7 @@ fn runs_report_resource_usage_and_unused_allocations() -> Result<()> {
     let here = folder.path().display();
     let file = |name| folder.path().join(name);
     let submit = |name: &str, command: &str, resources: &str| {
-        let job = cluster.job(&format!("command: |\n  {command}\nenvironment: azureml:any\n{resources}"))?;
+        let job = cluster.job(&format!("command: |\n  {command}\n{resources}"))?;
         cluster.tidegate(["submit", &job, "--name", name])?.succeeded()
     };
     let hold = format!("until test -e {here}/go; do sleep 0.05; done");
@@ -138,7 +138,7 @@ fn every_controller_shows_the_usage_of_each_instance_of_a_distributed_run() -> R
         .apply_pool("two", &json!({"type": "amlcompute", "size": "Standard_D2s_v3", "max_instances": 2}))?;
     let job = json!({
         "command": "python3 -c 'import os, signal; kept = b\"x\" * ((1 + 99 * int(os.environ[\"RANK\"])) << 20); signal.pause()'",
-        "environment": "azureml:any", "compute": "two", "resources": {"instance_count": 2}, "distribution": {"type": "pytorch"},
+        "compute": "two", "resources": {"instance_count": 2}, "distribution": {"type": "pytorch"},
     });
     assert_eq!(caller.post("/runs", &json!({"name": "gang", "job": job}))?.status, 201);
     for caller in replicas.callers() {

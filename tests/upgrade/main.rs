@@ -193,7 +193,7 @@ fn upgrade_machines(
 fn the_next_leader_knows_new_runs(replicas: &mut Replicas) -> Result<()> {
     let job = json!({
         "name": "owned",
-        "job": {"command": "true", "environment": "azureml:any", "compute": "azureml:busy",
+        "job": {"command": "true", "compute": "azureml:busy",
                 "tidegate": {"keep_until": "2099-12-31"}},
     });
     let response = replicas.caller(0).post("/runs", &job)?;

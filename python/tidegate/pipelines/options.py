@@ -88,7 +88,7 @@ class EnvironmentFile(os.PathLike[str]):
 
 def _parse_environment(written: str) -> object:
     """Reads a word as `tidegate submit --environment` does."""
-    if written.startswith(("azureml:", "venv:/")):
+    if written == "host" or written.startswith(("azureml:", "venv:/")):
         return written
     path = written.removeprefix("file:")
     if path != written or path.endswith((".txt", ".in", ".yml", ".yaml", ".toml", ".lock")) or os.path.isfile(path):

@@ -147,6 +147,7 @@ pub(crate) struct CaseSubmission {
     /// The partitions that the job names, in order of preference.
     pub(crate) partitions: [Option<usize>; PARTITIONS],
     pub(crate) begin_after: Seconds,
+    pub(crate) has_image: bool,
     uneven: UnevenWords,
     /// Whether the program uses its whole grace period.
     pub(crate) is_slow: bool,
@@ -245,7 +246,12 @@ impl ExploredCase {
         let is_for_one_user = words.take_flag("one-user");
         // The scheduler cannot know whose runs a VM will take before it has rented it.
         let is_for_owners = words.take_flag("for-owners") && !self.cluster.pools[pool].is_rented;
+        // A run starts on a VM whatever its tools.
+        let lacks_engine = words.take_flag("no-engine") && !self.cluster.pools[pool].is_rented;
         (node < MAX_NODES && self.events.is_empty()).then(|| {
+            if lacks_engine {
+                self.cluster.without_engine = self.cluster.without_engine | GpuSet::all_of(node);
+            }
             if is_for_owners {
                 self.cluster.for_owners = self.cluster.for_owners | GpuSet::all_of(node);
             } else if is_for_one_user {

@@ -107,6 +107,25 @@ fn a_run_yields_only_if_quota_lets_it_restart() {
 }
 
 #[test]
+fn a_run_with_an_image_waits_for_a_machine_with_an_engine() {
+    for (word, order) in [("", "uvw"), ("no-engine", "uwv")] {
+        let text = format!(
+            "
+            pool order=strict
+            node gpus=1
+            node gpus=1 {word}
+            submit u image time=600
+            submit v image time=600
+            submit w time=300
+            "
+        );
+        assert_properties_hold(&text);
+        let runs: String = play_text(&text).decisions.iter().map(|decision| decision.run).collect();
+        assert_eq!(runs, order, "{}", describe(&text));
+    }
+}
+
+#[test]
 fn unconfined_nodes_take_one_user_or_only_the_clusters_owner() {
     for (word, order) in [("", "uvwx"), ("one-user", "uwvx"), ("for-owners", "x")] {
         let text = format!(

@@ -68,6 +68,17 @@ pub enum AssetChange {
         /// The new value for the other versions. `None` removes their label.
         others: Option<String>,
     },
+    /// Replaces definitions that an earlier release has stored, and sets labels of the asset. The authors and times of
+    /// the versions stay as they are.
+    Migrate { versions: Vec<MigratedVersion>, labels: BTreeMap<String, Option<String>> },
+}
+
+/// The new definition of a version in [`AssetChange::Migrate`].
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct MigratedVersion {
+    pub version: String,
+    #[serde(with = "serde_bytes")]
+    pub definition: Vec<u8>,
 }
 
 impl AssetCommand {
@@ -85,7 +96,10 @@ impl AssetChange {
             | AssetChange::Label { version, .. }
             | AssetChange::Delete { version } => version.as_deref(),
             AssetChange::Move { version, .. } => Some(version),
-            AssetChange::Rename { .. } | AssetChange::Create { .. } | AssetChange::Append { .. } => None,
+            AssetChange::Rename { .. }
+            | AssetChange::Create { .. }
+            | AssetChange::Append { .. }
+            | AssetChange::Migrate { .. } => None,
         }
     }
 }

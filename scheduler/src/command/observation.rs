@@ -1,5 +1,6 @@
 //! Observations: the facts that agents, providers and the leader report.
 
+use crate::build_tools::BuildTools;
 use crate::controllers::ControllerCard;
 use crate::gpu_record::GpuRecord;
 use crate::ids::{ContentId, ControllerId, Fence, NodeId};
@@ -154,5 +155,10 @@ pub enum Observation {
     IsolationReported {
         node: NodeId,
         isolation: Isolation,
+    },
+    /// It has become known, or has changed, which build tools a machine or a rented VM lacks.
+    ToolsReported {
+        node: NodeId,
+        missing: BuildTools,
     },
 }

@@ -2,6 +2,7 @@
 //! gets nothing of other users.
 
 use super::Core;
+use crate::build_tools::BuildTools;
 use crate::command::{Command, Observation};
 use crate::ids::NodeId;
 use crate::isolation::{ISOLATION_PROTOCOL, Isolation};
@@ -26,6 +27,16 @@ impl Core {
         let is_news = self.state.node(node).is_some() && self.state.reported_isolation(node) != isolation;
         if is_news && self.state.version() >= version::ISOLATION {
             self.enqueue_once(Command::Observed(Observation::IsolationReported { node, isolation }));
+        }
+    }
+
+    /// Logs the tools that a node lacks, if they have changed. Local nodes need no record, since the server that admits a
+    /// run sees their tools itself.
+    pub(super) fn on_missing_tools(&mut self, node: NodeId, missing: BuildTools) {
+        let is_news = self.state.node(node).is_some_and(|known| known.missing_tools != Some(missing));
+        let is_remote = self.state.machines().node(node).is_some();
+        if is_news && is_remote && self.state.version() >= version::BUILD_TOOLS {
+            self.enqueue_once(Command::Observed(Observation::ToolsReported { node, missing }));
         }
     }
 }

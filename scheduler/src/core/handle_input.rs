@@ -120,6 +120,7 @@ impl Core {
             FromWorker::Stalls(stalls) => self.on_stalls(node, stalls),
             FromWorker::Gpus(records) => self.on_gpus(node, records),
             FromWorker::Isolation(isolation) => self.on_isolation(node, isolation),
+            FromWorker::MissingTools(missing) => self.on_missing_tools(node, missing),
             FromWorker::Health { problem, clock } => self.on_health(node, problem, clock),
             FromWorker::Outlook { ends_in, is_at_risk } => self.on_outlook(node, ends_in, is_at_risk),
             FromWorker::Evicted { notice } => {

@@ -50,6 +50,7 @@ pub(super) fn write_obstacle(
         MoveObstacle::Labels => {
             ", whose VMs were not known to have the GPU model or labels that it requires when it was submitted"
         }
+        MoveObstacle::BuildTools => ", whose VMs lack a tool that its environment needs",
         MoveObstacle::Limits => ", whose limits for runs it exceeds",
         MoveObstacle::Quota => ", where a quota would keep it from starting",
         MoveObstacle::Full => ", which has no free capacity for it and can get no node",

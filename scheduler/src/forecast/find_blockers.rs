@@ -12,7 +12,9 @@ use super::change::quota_command;
 use super::fork::IndexedFork;
 use super::gpu_blockers::{describe_mixed_models, find_gpu_outages};
 use super::isolation_blockers::find_isolation_blockers;
-use super::misfits::{describe_named_machines, find_misfits, find_outdated_agents, list_required_labels};
+use super::misfits::{
+    describe_named_machines, find_misfits, find_missing_tools, find_outdated_agents, list_required_labels,
+};
 use super::quota_blockers::{find_quota_blockers, list_suitable_nodes};
 use super::sharing_blockers::{
     find_gpu_reserve, find_order_blockers, find_overrun_rule, find_own_run_first, find_stop_blockers,
@@ -304,6 +306,7 @@ fn explain_missing_nodes(
         }
         reasons.extend(describe_named_machines(state, id, false));
         reasons.extend(find_outdated_agents(state, id, run));
+        reasons.extend(find_missing_tools(state, id, run));
         reasons.extend(find_isolation_blockers(state, id, &suitable));
         reasons.extend(find_gpu_outages(&capacity, &suitable));
         reasons.extend(find_bookings_in_the_way(&capacity, run, &suitable));

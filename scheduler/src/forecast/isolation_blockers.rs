@@ -43,7 +43,7 @@ pub(super) fn find_isolation_misfit(state: &State, id: RunId) -> Option<Blocker>
     find_isolation_blockers(state, id, &closed).pop()
 }
 
-fn name_machines(state: &State, nodes: &[NodeId]) -> String {
+pub(super) fn name_machines(state: &State, nodes: &[NodeId]) -> String {
     let name = |node: &NodeId| state.find_machine_name(*node).map_or_else(|| node.to_string(), str::to_owned);
     let names = Vec::from_iter(BTreeSet::from_iter(nodes.iter().map(name)));
     if names.len() > NAMED {

@@ -1,9 +1,10 @@
-//! Finds why no node of a pool could hold a run even if all were empty: their sizes, names, labels, GPUs, agents or isolation.
+//! Finds why no node of a pool could hold a run even if all were empty: their sizes, names, labels, GPUs, agents, tools or isolation.
 
 use super::blocker::{Blocker, GpuStock};
 use super::gpu_blockers::count_gpu_stock;
-use super::isolation_blockers::find_isolation_misfit;
+use super::isolation_blockers::{find_isolation_misfit, name_machines};
 use super::wording::amount;
+use crate::build_tools::BuildTools;
 use crate::gpus::Devices;
 use crate::ids::{NodeId, RunId};
 use crate::machine::GPU_LABEL;
@@ -51,16 +52,16 @@ pub(super) fn find_misfits(state: &State, id: RunId, run: &Run, pool: &Pool) -> 
     let mut misfits: Vec<Blocker> = of_labels.into_iter().chain(of_gpus).collect();
     if !misfits.is_empty() {
         misfits.extend(describe_named_machines(state, id, false));
-    } else if state.machines().has_pool(run.pool) {
+    } else if state.machines().has_pool(run.pool) && lacks_capable_nodes(state, id, run, pool, &nodes) {
         // Other pools can get new nodes, which have the controller's program.
-        let outdated = find_outdated_agents(state, id, run);
-        misfits.extend(outdated.filter(|_| lacks_current_agents(state, id, run, pool, &nodes)));
+        misfits.extend(find_outdated_agents(state, id, run));
+        misfits.extend(find_missing_tools(state, id, run));
     }
     misfits
 }
 
-/// Returns whether none of `nodes` is both large enough for a run and has an agent for it, whatever their phase.
-fn lacks_current_agents(state: &State, id: RunId, run: &Run, pool: &Pool, nodes: &[NodeId]) -> bool {
+/// Returns whether none of `nodes` is large enough for a run and has the agent and the tools for it, whatever their phase.
+fn lacks_capable_nodes(state: &State, id: RunId, run: &Run, pool: &Pool, nodes: &[NodeId]) -> bool {
     !nodes.iter().any(|node| state.fulfils(*node, id) && is_large_enough(state, *node, run, pool))
 }
 
@@ -82,6 +83,25 @@ pub(super) fn find_outdated_agents(state: &State, id: RunId, run: &Run) -> Optio
     let others = names.len().saturating_sub(NAMED_OUTDATED) as u64;
     let machines: Vec<String> = names.into_iter().take(NAMED_OUTDATED).collect();
     (!machines.is_empty()).then_some(Blocker::OutdatedAgents { machines, others })
+}
+
+/// Names the machines that a run could use if they had the tools for its environment.
+pub(super) fn find_missing_tools(state: &State, id: RunId, run: &Run) -> Option<Blocker> {
+    let pool = state.pool(run.pool)?;
+    let (mut nodes, mut missing) = (Vec::new(), BuildTools::NONE);
+    for (node, _) in state.nodes().filter(|(_, node)| node.pool == run.pool) {
+        let own = state.find_missing_tools(node, id);
+        if !own.is_empty() && state.is_suitable_machine(node, id) && is_large_enough(state, node, run, pool) {
+            nodes.push(node);
+            missing = missing.union(own);
+        }
+    }
+    (!nodes.is_empty()).then(|| Blocker::LimitRule {
+        rule: format!(
+            "it waits for a machine that can build its environment; an operator can install {missing} on {}",
+            name_machines(state, &nodes)
+        ),
+    })
 }
 
 /// Writes a [`Blocker::OutdatedAgents`] as a sentence.

@@ -9,6 +9,7 @@ mod attempt_numbers;
 mod audit;
 mod authority;
 mod bookings;
+mod build_tools;
 mod claims;
 mod client;
 mod controllers;

@@ -2,6 +2,7 @@
 
 mod endpoint_keys;
 mod owners;
+mod upgrade;
 
 use crate::asset::{AssetKey, AssetKind, KeptBlob, LATEST, Labels};
 use crate::command::{AssetChange, AssetCommand, ExpectedAsset, Outcome};
@@ -212,6 +213,7 @@ impl Assets {
                 // If no version is given, only a match with the latest version counts as a duplicate.
                 match asset.version(version.as_deref().unwrap_or(LATEST)) {
                     Some(same) if same.definition == *definition => {
+                        self.confirm(key);
                         return Ok(Outcome::Asset { version: same.version.clone(), known: true });
                     }
                     Some(other) if version.is_some() => {
@@ -219,6 +221,7 @@ impl Assets {
                     }
                     _ => self.check_version_count(key)?,
                 }
+                asset.labels.remove(crate::asset::UPGRADED);
                 outcome = asset.add(version.clone(), definition, blobs, &Labels::new(), wall, now);
             }
             AssetChange::Create { labels } if key.kind.is_registry => {
@@ -245,6 +248,7 @@ impl Assets {
                     version.changed = now;
                 }
             }
+            AssetChange::Migrate { versions, labels } => asset.migrate(key, versions, labels)?,
             _ => asset.edit(key, change, now)?,
         }
         if known.is_none() {

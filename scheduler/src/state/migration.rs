@@ -194,6 +194,9 @@ pub(super) const KEYED_SUBMISSIONS: Migration = Migration(7);
 /// A VM that its cloud accepts, and then ends for lack of capacity, does not count as a failed boot.
 pub(super) const LATE_SHORTAGES: Migration = Migration(8);
 
+/// The pools, schedules and deployments that exist at the upgrade are marked, since they were written for other defaults.
+pub(super) const CHANGED_DEFAULTS: Migration = Migration(8);
+
 /// Unused tokens lapse, and deleting a user revokes the keys of endpoints that the user has received.
 pub(super) const ENDING_RIGHTS: Migration = Migration(8);
 

@@ -1,5 +1,6 @@
 //! Nodes: one VM each, from the reservation of its quota until the provider confirms that the VM is gone.
 
+use crate::build_tools::BuildTools;
 use crate::gpus::Gpus;
 use crate::ids::{Fence, PoolId};
 use crate::resources::Resources;
@@ -48,6 +49,9 @@ pub struct Node {
     /// controller's program, or its driver has no agents of other releases.
     #[serde(default)]
     pub agent_protocol: Option<u32>,
+    /// The build tools that the node lacks. Until its agent reports them, the node counts as having all.
+    #[serde(default)]
+    pub missing_tools: Option<BuildTools>,
 }
 
 /// The phase of a node.
@@ -105,6 +109,7 @@ impl Node {
             drain_deadline: None,
             problem: None,
             agent_protocol: None,
+            missing_tools: None,
         }
     }
 

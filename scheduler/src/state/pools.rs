@@ -1,5 +1,6 @@
 //! Pools: their settings, and the data that `apply` needs to check a plan.
 
+use crate::build_tools::BuildTools;
 use crate::command::{PoolSettings, QueueOrder};
 use crate::gpus::Gpus;
 use crate::ids::{RunId, WorkspaceId};
@@ -74,6 +75,12 @@ pub struct Pool {
     /// Whether the pool was pruned while it had machines. To clients it does not exist, and to the planner it is drained.
     #[serde(default)]
     pub is_pruned: bool,
+    /// The build tools that the newest rented VM has lacked. They are forgotten when the pool or its image changes.
+    #[serde(default)]
+    pub missing_tools: BuildTools,
+    /// Whether the pool was last applied before the upgrade to machine version 8, and so was written for other defaults.
+    #[serde(default)]
+    pub predates_upgrade: bool,
 }
 
 impl Pool {
@@ -101,6 +108,8 @@ impl Pool {
             people: BTreeMap::new(),
             pinned_run: None,
             is_pruned: false,
+            missing_tools: BuildTools::NONE,
+            predates_upgrade: false,
         }
     }
 

@@ -121,6 +121,7 @@ impl ClientCommand {
                 Some(ClientCommand::DeleteEnvironment { workspace, name, version: version? })
             }
             AssetChange::Label { .. }
+            | AssetChange::Migrate { .. }
             | AssetChange::Rename { .. }
             | AssetChange::Create { .. }
             | AssetChange::Append { .. }

@@ -60,6 +60,8 @@ layout!(Pool always {
     people if !people.is_empty(),
     pinned_run if pinned_run.is_some(),
     is_pruned if *is_pruned,
+    missing_tools if !missing_tools.is_empty(),
+    predates_upgrade if *predates_upgrade,
 });
 
 layout!(Booking always { workspace, name, pool, holder, resources, windows, definition } then {
@@ -82,6 +84,7 @@ layout!(Node always { pool, phase, since, requested, free, gpus, clears, domain,
     drain_deadline if drain_deadline.is_some(),
     problem if problem.is_some(),
     agent_protocol if agent_protocol.is_some(),
+    missing_tools if missing_tools.is_some(),
 });
 
 layout!(RunExtras always {

@@ -1,6 +1,7 @@
 //! A lab that shares its own GPU servers between teams and people.
 
 mod bookings;
+mod build_tools;
 mod children;
 mod device_guarantees;
 mod devices;

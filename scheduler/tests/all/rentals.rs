@@ -1,6 +1,7 @@
 //! Pools of rented VMs: what they cost, their limits in money, and VMs that do not join.
 
 mod announcements;
+mod build_tools;
 mod clocks;
 mod deletions;
 mod lookups;

@@ -63,6 +63,37 @@ fn the_machine_version_rises_once_all_controllers_support_it() {
 }
 
 #[test]
+fn an_upgrade_marks_pools_and_schedules_until_they_are_applied_again() {
+    use tidegate_scheduler::asset::{AssetKey, AssetKind};
+    use tidegate_scheduler::command::{AssetChange, AssetCommand};
+
+    let apply_all = |state: &mut State| {
+        let put = |kind| {
+            let change = AssetChange::Put { version: None, definition: b"{}".to_vec(), blobs: Vec::new() };
+            ClientCommand::Asset(Box::new(AssetCommand::new(AssetKey::new("default", kind, "a"), change)))
+        };
+        let pool = ClientCommand::ApplyPool(Box::new(pool("main", 4, 0, 1)));
+        for command in [pool, put(AssetKind::SCHEDULE), put(AssetKind::ENVIRONMENT)] {
+            apply(state, Command::Client { key: None, command });
+        }
+    };
+    let list_marked = |state: &State| {
+        let assets = state.assets().list_upgraded().map(|(key, asset)| (key.kind, asset.awaits_migration()));
+        (state.pool(PoolId(1)).unwrap().predates_upgrade, Vec::from_iter(assets))
+    };
+    let mut state = State::founded(&[1]);
+    report_version(&mut state, 1, 8);
+    apply(&mut state, Command::Plan(PlanCommand::RaiseVersion { to: 7 }));
+    apply_all(&mut state);
+    assert_eq!(list_marked(&state), (false, vec![]));
+
+    apply(&mut state, Command::Plan(PlanCommand::RaiseVersion { to: 8 }));
+    assert_eq!(list_marked(&state), (true, vec![(AssetKind::SCHEDULE, true)]));
+    apply_all(&mut state);
+    assert_eq!(list_marked(&state), (false, vec![]));
+}
+
+#[test]
 fn an_eviction_with_notice_counts_once_since_machine_version_2() {
     let evictions = |mut state: State| {
         let node = NodeId(1);

@@ -30,6 +30,10 @@ pub const AUTHOR: &str = "user.author";
 /// asset has no owner.
 pub const OWNER: &str = "user.owner";
 
+/// The label of a schedule or deployment that was last applied before the upgrade to machine version 8, and so was written
+/// for other defaults. It is empty until the leader has migrated the asset, and then holds the leader's record of that.
+pub const UPGRADED: &str = "upgrade.record";
+
 /// The name of the datastore that is part of every workspace. All contributors write to this datastore, so it has no
 /// owner.
 pub const WORKSPACE_DATASTORE: &str = "workspaceblobstore";

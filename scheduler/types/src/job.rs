@@ -1,5 +1,6 @@
 //! The types that describe a run as a client submits it. They are shared by the log, the state and the API.
 
+use crate::build_tools::BuildTools;
 use crate::gpu_record::GpuRequirement;
 use crate::ids::{ContentId, FNV_OFFSET, PoolId, fnv1a};
 use crate::machine::{Labels, MachineChoice, requirement_hash};
@@ -113,6 +114,9 @@ pub struct JobSettings {
     /// The paths that a client has named as scratch since the submission. They apply in addition to those of the job.
     #[serde(default)]
     pub scratch: Vec<String>,
+    /// The tools with which a node builds the run's environment. The run does not start on a machine that lacks one.
+    #[serde(default)]
+    pub build_tools: BuildTools,
 }
 
 /// A dependency that can be met while the other run goes on.
@@ -217,7 +221,8 @@ impl JobSettings {
         self.machines.allows(None) && is_suitable
     }
 
-    /// Returns whether the run requires anything of a machine other than a recent agent, which every new node has.
+    /// Returns whether the run requires anything of a machine other than a recent agent and build tools, which a new node
+    /// may have.
     #[doc(hidden)]
     #[inline]
     pub fn selects_machines(&self) -> bool {
@@ -246,6 +251,9 @@ impl JobSettings {
         }
         if self.min_agent_protocol != 0 {
             hash = extend(&[hash, self.min_agent_protocol.into()]);
+        }
+        if !self.build_tools.is_empty() {
+            hash = extend(&[hash, 0, self.build_tools.to_bits()]);
         }
         hash
     }

@@ -14,6 +14,7 @@ pub mod action;
 pub mod allowance;
 pub mod asset;
 pub mod booking;
+pub mod build_tools;
 mod constructors;
 #[doc(hidden)]
 pub mod csv;

@@ -1,5 +1,6 @@
 //! The messages about runs that controllers and agents exchange. Both drivers transport them.
 
+use crate::build_tools::BuildTools;
 use crate::gpu_record::{GpuPolicy, GpuRecord};
 use crate::gpus::Devices;
 use crate::ids::{ContentId, Fence, Slot};
@@ -276,6 +277,9 @@ pub enum FromWorker {
     },
     /// Whose runs the node can take. Sent before each `Attach` and after each check.
     Isolation(Isolation),
+    /// The tools for building environments that the node does not have. Sent before each `Attach` and after each check,
+    /// except while the pool's setup command runs.
+    MissingTools(BuildTools),
 }
 
 /// A run's progress, as its program reports it.

@@ -21,6 +21,10 @@ pub const OLDEST: u32 = 7;
 /// The highest machine version that this build supports.
 pub const NEWEST: u32 = 8;
 
+/// The machine version from which the state records the build tools that runs need and that nodes lack.
+#[doc(hidden)]
+pub const BUILD_TOOLS: u32 = 8;
+
 /// The machine version that announced ends of VMs, forgotten VMs, renewed images and shortages across families need.
 #[doc(hidden)]
 pub const VM_LIFECYCLE: u32 = 8;

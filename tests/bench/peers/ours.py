@@ -126,7 +126,6 @@ class ReplicatedTidegate(Tidegate, ReplicatedCluster):
         job = {
             "type": "command",
             "command": "true",
-            "environment": "azureml:host@latest",
             "compute": f"azureml:{POOL}",
             "resources": {"cpus": 1},
             "tidegate": {"require": {"missing": "1"}},

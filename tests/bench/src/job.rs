@@ -9,7 +9,6 @@ pub(crate) fn smallest(command: &str) -> Value {
     json!({
         "type": "command",
         "command": command,
-        "environment": "azureml:host@latest",
         "compute": format!("azureml:{POOL}"),
         "resources": { "cpus": 1 },
     })
@@ -24,7 +23,6 @@ pub(crate) fn realistic(number: u64) -> Value {
         "experiment_name": "resnet50-imagenet",
         "command": "python train.py --data ${{inputs.data}} --epochs ${{inputs.epochs}} --learning-rate \
             ${{inputs.learning_rate}} --weight-decay ${{inputs.weight_decay}} --seed ${{inputs.seed}} --output ${{outputs.model}}",
-        "environment": "azureml:AzureML-acpt-pytorch-2.2-cuda12.1@latest",
         "environment_variables": { "NCCL_DEBUG": "WARN", "OMP_NUM_THREADS": "8" },
         "inputs": {
             "data": "/mnt/datasets/imagenet/2012",

@@ -40,7 +40,7 @@ pub(crate) fn measure(report: &mut BenchReport) -> Result<()> {
         let resident = resident_bytes(server.pid()?)?;
 
         let job = json!({
-            "command": "train", "environment": "azureml:any", "compute": format!("azureml:{POOL}"),
+            "command": "train", "compute": format!("azureml:{POOL}"),
             "resources": { "cpus": 1 },
         });
         server.connect().post("/runs", &json!({ "name": "all", "job": job, "count": AGENTS }))?;

@@ -17,7 +17,7 @@ pub(crate) fn measure(report: &mut BenchReport) -> Result<()> {
     report.title("Submitting a directory of 100,000 new small files");
     let server = MeasuredServer::start()?;
     server.make_pool_without_quota()?;
-    let yaml = format!("command: ls\nenvironment: azureml:host\ncompute: {POOL}\ncode: src\n");
+    let yaml = format!("command: ls\ncompute: {POOL}\ncode: src\n");
     let file = server.cluster.job(&yaml)?;
     let code = std::path::Path::new(&file).with_file_name("src");
     for number in 0..FILES {

@@ -47,6 +47,8 @@ done
 tidegate metric random_metric=1 test-multi_logloss=1
 """
 CONTENT = {"MLmodel": "flavors: {}", "MLTable": "paths: []", "conda.yaml": "dependencies: [python]", "Dockerfile": "FROM scratch"}
+#: The images and environments that the files name. The server maps them to an empty directory, so runs get the mock programs.
+MAPPED = (Path(__file__).parents[2] / "stories/azure/environments.txt").read_text().split()
 HOSTS = ["https://azuremlexamples", "https://dprepdata", "wasbs://account-name"]
 
 
@@ -173,10 +175,14 @@ def main() -> None:
     address = f"127.0.0.1:{web.server_port}"
     mirrors = "".join(f"'{host}.blob.core.windows.net/' = 'http://{address}/'\n" for host in HOSTS)
     mirrors += "'wasbs://nyctlc@azureopendatastorage.blob.core.windows.net/yellow' = './web'"
+    write(Path("empty/bin/none"))
+    # Jobs on hold and drained deployments build nothing, so any program can stand in for the tools.
+    tools = "workers.uv = '/bin/false'\npreparation = {conda_program = '/bin/false', container_program = '/bin/false'}\n"
+    tools += "".join(f"environments.'{name}'.venv = 'empty'\n" for name in MAPPED)
     counts: dict[str, Counter[str]] = defaultdict(Counter)
     # Adding a datastore connects to nothing, and the server that allows their hosts gets no other file.
     for name, host in [("files", address), ("stores", "*.core.windows.net")]:
-        with server(name, f"outside = false\n[[datastores.allow]]\nhosts = ['{host}']\n[mirrors]\n{mirrors}"):
+        with server(name, f"outside = false\n{tools}[[datastores.allow]]\nhosts = ['{host}']\n[mirrors]\n{mirrors}"):
             prepare()
             for number, row in enumerate(rows):
                 if (row[1] == "datastore") == (name == "stores"):

@@ -35,7 +35,6 @@ impl Backlog {
         let stamps = StartRecords::new(&replicas.home().path().join("stamps"))?;
         let job = json!({
             "command": stamps.command(BODY),
-            "environment": "azureml:any",
             "compute": format!("azureml:{POOL}"),
             "resources": {"cpus": 1},
         });

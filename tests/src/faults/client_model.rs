@@ -96,7 +96,6 @@ impl ClientModel {
     pub fn new(servers: Vec<TestCaller>, tally: ExecutionTally, prefix: &str) -> ClientModel {
         let job = json!({
             "command": ExecutionTally::counted("echo $TIDEGATE_RUN"),
-            "environment": "azureml:any",
             "compute": "azureml:busy",
             "resources": {"cpus": 1},
             "environment_variables": {"TALLY": tally.folder()},

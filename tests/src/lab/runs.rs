@@ -32,7 +32,6 @@ impl Lab {
     fn try_submit(&self, name: &str, body: &str, keys: Value) -> Result<bool> {
         let mut job = json!({
             "command": self.journal.command(body),
-            "environment": "azureml:any",
             "compute": format!("azureml:{POOL}"),
         });
         for (key, value) in keys.as_object().into_iter().flatten() {

@@ -98,12 +98,16 @@ fn public_jobs_with_data_run_unchanged() -> Result<()> {
     let python = programs.path().join("python");
     fs::write(
         &config,
-        format!("outside = false\n[[datastores.allow]]\nhosts = ['{web}']\n[mirrors]\n{mirrors}"),
+        format!(
+            "outside = false\n{}[[datastores.allow]]\nhosts = ['{web}']\n[mirrors]\n{mirrors}",
+            tidegate_tests::WITHOUT_BUILD_TOOLS
+        ),
     )?;
     fs::write(&python, PYTHON)?;
     fs::set_permissions(python, fs::Permissions::from_mode(0o755))?;
     let path = format!("{}:{}", programs.path().display(), std::env::var("PATH")?);
     let cluster = TestCluster::options().variable("PATH", path).argument("--config").argument(config).up()?;
+    stand_ins::map_environments(&cluster)?;
     for pool in ["cpu-cluster", "batch-cluster"] {
         cluster
             .apply(&format!("{{name: {pool}, type: amlcompute, size: Standard_D4s_v3, max_instances: 2}}"))?;

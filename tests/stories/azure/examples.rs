@@ -70,7 +70,8 @@ const EXPECTED: &[ExampleJob] = &[
             text.starts_with("rounds=5 ") && text.contains("label='two words'") && !text.contains("comment")
         },
     },
-    completes("image.yml", |text| text.contains(", jq ")),
+    // This server has no container engine.
+    ExampleJob { file: "image.yml", more: &["--stream"], code: 3, prints: str::is_empty },
     completes("in-time.yml", |text| text == "starting from the beginning\ndone\n"),
     completes("srun.yml", |text| text == "2\n2\n"),
     completes("begin.yml", |text| text == "started\n"),
@@ -120,6 +121,7 @@ fn submit(cluster: &TestCluster, expected: &ExampleJob) -> Result<CommandResult>
 fn every_example_job_ends_as_described() -> Result<()> {
     let cluster = TestCluster::up()?;
     cluster.apply(&fs::read_to_string(folder().join("pools/limited.yml"))?)?;
+    cluster.map_environments(&["debian", "slim-python"])?;
     for expected in EXPECTED {
         let ended = submit(&cluster, expected)?.ended_with(expected.code)?;
         assert!((expected.prints)(&ended.stdout), "{}: {ended}", expected.file);
@@ -144,12 +146,8 @@ fn every_example_job_ends_as_described() -> Result<()> {
     check_metadata(&run("organised.yml")?);
     let list = cluster.json(["run", "list", "--experiment", "house-prices"])?;
     assert_eq!(list["items"].as_array().map(Vec::len), Some(1), "{list}");
-    let host = run("environment.yml")?;
-    assert!(host["attempts"][0]["environment"].to_string().contains("host"), "{host}");
-    assert!(
-        host["notes"].to_string().contains("python:3.11-slim"),
-        "a note must name the image that is not used: {host}"
-    );
+    let mapped = run("environment.yml")?;
+    assert!(mapped["attempts"][0]["environment"].to_string().contains("slim-python: "), "{mapped}");
     check_child(&cluster)?;
     check_outputs(&cluster)
 }

@@ -21,6 +21,7 @@ fn public_pipelines_run_unchanged() -> Result<()> {
     fs::set_permissions(programs.path().join("python"), fs::Permissions::from_mode(0o755))?;
     let path = format!("{}:{}", programs.path().display(), std::env::var("PATH")?);
     let cluster = TestCluster::options().variable("PATH", path).up()?;
+    stand_ins::map_environments(&cluster)?;
     cluster.apply(POOL)?;
     let root = cluster.home().path();
     for row in rows.iter().filter(|row| row[1] == "job.pipeline" || row[1].starts_with("component.")) {

@@ -46,6 +46,7 @@ fn public_azure_ml_examples_run_unchanged() -> Result<()> {
     assert!(!files.is_empty(), "dev.tsv lists no command job of class R0");
     // Jobs without `compute` run on the default pool of `tidegate up`.
     let cluster = TestCluster::up()?;
+    stand_ins::map_environments(&cluster)?;
     for path in files {
         let name =
             path.file_name().and_then(|name| name.to_str()).context("the file name is not valid UTF-8")?;
@@ -80,7 +81,7 @@ fn check(cluster: &TestCluster, original: &Path, path: &Path, expected: &PublicJ
     let run = cluster.run(name)?;
     assert_eq!(run["state"], "Completed", "{run}");
     let environment = run["attempts"][0]["environment"].to_string();
-    assert!(environment.contains("host"), "{name} must record its environment: {run}");
+    assert!(environment.contains("python: "), "{name} must record its environment: {run}");
     let to = root.join("fetched");
     cluster.tidegate(["run", "download", name, "--path", &to.display().to_string()])?.succeeded()?;
     for (file, content) in expected.leaves {

@@ -59,3 +59,8 @@ fn make_for(spec: &CommandJob, job: &Path, root: &Path) -> Result<()> {
     }
     Ok(())
 }
+
+/// Stands in for the images and environments that the examples name.
+pub(crate) fn map_environments(cluster: &tidegate_tests::TestCluster) -> Result<()> {
+    cluster.map_environments(&Vec::from_iter(include_str!("environments.txt").lines()))
+}

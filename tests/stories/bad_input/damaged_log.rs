@@ -21,7 +21,7 @@ fn kill_with_runs(count: usize) -> Result<TestCluster> {
         .context("the pool has no family")?
         .to_owned();
     cluster.tidegate(["quota", "set", &family, "0"])?.succeeded()?;
-    let file = cluster.job("command: echo\nenvironment: azureml:any\ncompute: small\n")?;
+    let file = cluster.job("command: echo\nenvironment: host\ncompute: small\n")?;
     for at in 0..count {
         cluster.tidegate(["submit", &file, "--name", &format!("run-{at}")])?.succeeded()?;
     }
@@ -79,7 +79,7 @@ fn an_incomplete_last_write_is_dropped_and_reported() -> Result<()> {
         for at in 0..4 {
             assert_eq!(cluster.state(&format!("run-{at}"))?, "Queued", "garbled: {garbled}");
         }
-        let again = cluster.job("command: echo\nenvironment: azureml:any\ncompute: small\n")?;
+        let again = cluster.job("command: echo\nenvironment: host\ncompute: small\n")?;
         cluster.tidegate(["submit", &again, "--name", "later"])?.succeeded()?;
         let reports = cluster.log().matches("cut short").count();
         cluster.kill_controller()?;

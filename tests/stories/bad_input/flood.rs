@@ -27,7 +27,7 @@ command: |
   echo the first line
   yes 'a line of a flood that is one hundred bytes long, of which nobody will ever read more than a few, so' | head -c 1000000000
   echo; echo the last line
-environment: azureml:any
+environment: host
 compute: small
 ";
 

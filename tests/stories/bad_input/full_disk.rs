@@ -6,7 +6,7 @@ use tidegate_tests::{TestCluster, faults::SmallDisk, wait};
 use crate::bad_input::{POOL, assert_contains};
 
 fn job(cluster: &TestCluster, command: &str) -> Result<String> {
-    cluster.job(&format!("command: {command}\nenvironment: azureml:any\ncompute: small\n"))
+    cluster.job(&format!("command: {command}\nenvironment: host\ncompute: small\n"))
 }
 
 #[test]

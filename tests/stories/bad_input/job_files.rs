@@ -16,20 +16,20 @@ fn errors_in_job_files_name_line_and_column() -> Result<()> {
     let cluster = TestCluster::up()?;
     cluster.apply(POOL)?;
     let cases: [(&str, &[&str]); 12] = [
-        ("command: [unclosed\nenvironment: azureml:any\n", &["job.yml:", "malformed"]),
-        ("command: echo\n\tenvironment: azureml:any\n", &["job.yml:1:", "malformed", "tab"]),
-        ("command: echo\n  environment: azureml:any\n", &["job.yml:", "malformed"]),
+        ("command: [unclosed\nenvironment: host\n", &["job.yml:", "malformed"]),
+        ("command: echo\n\tenvironment: host\n", &["job.yml:1:", "malformed", "tab"]),
+        ("command: echo\n  environment: host\n", &["job.yml:", "malformed"]),
         ("- command: echo\n", &["job.yml:1:1", "map"]),
         ("", &["job.yml", "empty"]),
-        ("command: {a: 1}\nenvironment: azureml:any\n", &["job.yml:1:10", "command", "expected"]),
+        ("command: {a: 1}\nenvironment: host\n", &["job.yml:1:10", "command", "expected"]),
         (
-            "command: echo\nenvironment: azureml:any\nlimits: {timeout: soon}\n",
+            "command: echo\nenvironment: host\nlimits: {timeout: soon}\n",
             &["job.yml:3:", "limits.timeout", "soon"],
         ),
-        ("command: echo\nenvironment: azureml:any\ninputs: [1]\n", &["job.yml:3:", "inputs", "expected"]),
-        ("comand: echo\nenvironment: azureml:any\n", &["job.yml:1:1", "comand", "did you mean `command`"]),
-        ("command: echo\ncommand: echo\nenvironment: azureml:any\n", &["job.yml:2:1", "twice", "line 1"]),
-        ("command: echo ${{inputs.x}}\nenvironment: azureml:any\n", &["job.yml:1:", "inputs.x"]),
+        ("command: echo\nenvironment: host\ninputs: [1]\n", &["job.yml:3:", "inputs", "expected"]),
+        ("comand: echo\nenvironment: host\n", &["job.yml:1:1", "comand", "did you mean `command`"]),
+        ("command: echo\ncommand: echo\nenvironment: host\n", &["job.yml:2:1", "twice", "line 1"]),
+        ("command: echo ${{inputs.x}}\nenvironment: host\n", &["job.yml:1:", "inputs.x"]),
         ("type: import\ncode: .\n", &["job.yml", "import"]),
     ];
     for (text, expected) in cases {
@@ -54,7 +54,7 @@ fn job_files_that_are_too_large_or_not_text_are_refused() -> Result<()> {
     let cluster = TestCluster::up()?;
     let path = cluster.job("")?;
     let mut file = BufWriter::new(File::create(&path)?);
-    writeln!(file, "command: echo\nenvironment: azureml:any\ntags:")?;
+    writeln!(file, "command: echo\nenvironment: host\ntags:")?;
     for at in 0..500_000 {
         writeln!(file, "  tag{at:08}: {}", "x".repeat(94))?;
     }
@@ -81,7 +81,7 @@ fn job_files_that_are_too_large_or_not_text_are_refused() -> Result<()> {
     let refused = cluster.tidegate(["submit", &folder])?.ended_with(2)?;
     assert_contains(&refused.stderr, &["directory", "not a file"]);
 
-    let body = format!("command: \"{}\"\nenvironment: azureml:any\n", "x".repeat(70_000));
+    let body = format!("command: \"{}\"\nenvironment: host\n", "x".repeat(70_000));
     let refused = cluster.tidegate(["submit", &cluster.job(&body)?])?.ended_with(3)?;
     assert_contains(&refused.stderr, &["too long", "65536", "code"]);
     Ok(())

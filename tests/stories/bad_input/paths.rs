@@ -9,7 +9,7 @@ use tidegate_tests::TestCluster;
 
 use crate::bad_input::{POOL, assert_contains};
 
-const WITH_CODE: &str = "command: cat *\ncode: src\nenvironment: azureml:any\ncompute: small\n";
+const WITH_CODE: &str = "command: cat *\ncode: src\nenvironment: host\ncompute: small\n";
 
 #[test]
 fn broken_symlinks_and_missing_paths_are_refused() -> Result<()> {
@@ -41,7 +41,8 @@ fn broken_symlinks_and_missing_paths_are_refused() -> Result<()> {
     fs::write(src.join("ok"), "fine\n")?;
     let fine = cluster.tidegate(["submit", &file, "--stream"])?;
     assert_eq!(fine.stdout, "fine\n", "{fine}");
-    let absent = "command: cat ${{inputs.x}}\ninputs: {x: {type: uri_file, path: no/such.csv}}\nenvironment: azureml:any\n";
+    let absent =
+        "command: cat ${{inputs.x}}\ninputs: {x: {type: uri_file, path: no/such.csv}}\nenvironment: host\n";
     let refused = cluster.tidegate(["submit", &cluster.job(absent)?])?.ended_with(2)?;
     assert_contains(&refused.stderr, &["job.yml:2:", "inputs.x", "no/such.csv"]);
     Ok(())
@@ -77,7 +78,7 @@ fn an_uploaded_folder_with_a_path_outside_of_it_is_refused() -> Result<()> {
     let content = put(b"escaped\n")?;
     let tree = put(&build_escaping_tree(content, 8)?)?;
     for key in ["code", "inputs"] {
-        let mut job = json!({"command": "true", "environment": "azureml:any", "compute": "azureml:small"});
+        let mut job = json!({"command": "true", "environment": "host", "compute": "azureml:small"});
         match key {
             "code" => job["code"] = format!("tree:{tree}").into(),
             _ => job["inputs"] = json!({"x": {"type": "uri_folder", "path": format!("tree:{tree}")}}),
@@ -99,11 +100,11 @@ fn an_uploaded_folder_with_a_path_outside_of_it_is_refused() -> Result<()> {
         let response = caller.send(&format!("GET /api/v1/blobs/{path}"), b"")?;
         assert!(matches!(response.status, 400 | 404), "{path}: {response:?}");
     }
-    let job = json!({"command": "true", "environment": "azureml:any", "code": format!("tree:{other}")});
+    let job = json!({"command": "true", "environment": "host", "code": format!("tree:{other}")});
     let response = caller.post("/runs", &json!({"job": job}))?;
     assert_eq!(response.status, 400, "{response:?}");
     assert_contains(&response.body, &["is not stored", "PUT"]);
-    let job = json!({"command": "true", "environment": "azureml:any", "code": "../.."});
+    let job = json!({"command": "true", "environment": "host", "code": "../.."});
     let response = caller.post("/runs", &json!({"job": job}))?;
     assert_eq!(response.status, 422, "{response:?}");
     assert_contains(&response.body, &["local path, which the server cannot read", "job.code"]);
@@ -122,7 +123,7 @@ fn a_download_never_writes_outside_of_its_folder() -> Result<()> {
         "ln -s {outside} outputs/absolute; ln -s ../../../../.. outputs/up; mkdir outputs/d; echo x > outputs/d/f",
         outside = outside.display()
     );
-    let file = cluster.job(&format!("command: {command}\nenvironment: azureml:any\ncompute: small\n"))?;
+    let file = cluster.job(&format!("command: {command}\nenvironment: host\ncompute: small\n"))?;
     cluster.tidegate(["submit", &file, "--name", "links", "--wait"])?.succeeded()?;
     let notes = cluster.run("links")?["notes"].to_string();
     assert_contains(&notes, &["outputs/absolute", "outputs/up", "was not kept"]);

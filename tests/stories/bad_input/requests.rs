@@ -100,18 +100,18 @@ fn errors_for_invalid_requests_give_the_reason_and_the_location() -> Result<()> 
     problem(&send("POST /api/v1/runs", deep.as_bytes())?, 400, &["recursion"])?;
 
     let submit = |job: Value| caller.post("/runs", &json!({"job": job}));
-    let response = submit(json!({"command": ["x"], "environment": "azureml:any"}))?;
+    let response = submit(json!({"command": ["x"], "environment": "host"}))?;
     problem(&response, 422, &["command"])?;
-    let response = submit(json!({"comand": "x", "environment": "azureml:any"}))?;
+    let response = submit(json!({"comand": "x", "environment": "host"}))?;
     problem(&response, 422, &["did you mean `command`"])?;
     assert_eq!(response.json::<Value>()?["key"], "job.comand", "{response:?}");
-    let response = submit(json!({"command": "x", "environment": "azureml:any", "compute": "azureml:gone"}))?;
+    let response = submit(json!({"command": "x", "environment": "host", "compute": "azureml:gone"}))?;
     problem(&response, 404, &["gone", "tidegate pool"])?;
-    let response = caller
-        .post("/runs", &json!({"name": "../x", "job": {"command": "x", "environment": "azureml:any"}}))?;
+    let response =
+        caller.post("/runs", &json!({"name": "../x", "job": {"command": "x", "environment": "host"}}))?;
     problem(&response, 422, &["../x"])?;
     let response =
-        caller.post("/runs", &json!({"count": 0, "job": {"command": "x", "environment": "azureml:any"}}))?;
+        caller.post("/runs", &json!({"count": 0, "job": {"command": "x", "environment": "host"}}))?;
     assert_eq!(response.status, 422, "{response:?}");
     assert_eq!(cluster.json(["status"])?["open_runs"], 0);
     Ok(())

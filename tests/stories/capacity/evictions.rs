@@ -16,7 +16,6 @@ pub(super) const POOL: &str =
 /// to evict their node.
 const TRAINING: &str = "
 command: python3 train.py --epochs 60 --pause $((TIDEGATE_ATTEMPT < ATTEMPTS))
-environment: azureml:any
 compute: cheap
 code: CODE
 ";

@@ -8,7 +8,6 @@ use tidegate_tests::TestCluster;
 const POOL: &str = "{name: small, type: amlcompute, size: Standard_D2s_v3, max_instances: 3}";
 const JOB: &str = "
 command: python3 average.py
-environment: azureml:any
 compute: small
 code: CODE
 distribution: {type: pytorch}

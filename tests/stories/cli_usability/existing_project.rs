@@ -34,6 +34,9 @@ fn a_run_uses_the_active_python_environment_by_default() -> Result<()> {
     ] {
         assert_eq!(active(line)?.succeeded()?.stdout, expected, "{line}");
     }
+    let in_file = "echo '{command: command -v lab-only || echo absent, environment: host}' > host.yml
+                   tidegate submit --stream host.yml";
+    assert_eq!(active(in_file)?.succeeded()?.stdout, "absent\n");
     let on_host = "tidegate submit --stream --environment host -- 'command -v lab-only || echo absent'";
     assert_eq!(active(on_host)?.succeeded()?.stdout, "absent\n");
 
@@ -43,7 +46,7 @@ fn a_run_uses_the_active_python_environment_by_default() -> Result<()> {
     for (environment, code, message) in [
         ("venv:/nowhere", 1, "no usable virtual or conda environment at /nowhere"),
         ("active", 2, "no virtual or conda environment is active"),
-        ("azureml:other@latest", 0, "so the run uses the host's own programs"),
+        ("azureml:other@latest", 3, "there is no environment other@latest"),
         ("trian", 3, "did you mean `train`?"),
         ("..", 3, "holds no virtual or conda environment"),
     ] {
@@ -53,8 +56,9 @@ fn a_run_uses_the_active_python_environment_by_default() -> Result<()> {
         );
         assert_contains(&sh(&cluster, &line)?.ended_with(code)?.stderr, &[message]);
     }
-    let dry = run_stdout(&cluster, "tidegate submit --dry-run --environment library/python:3 -- true")?;
-    assert!(dry.contains("would be refused now") && !dry.contains("accepted"), "{dry}");
+    let dry =
+        sh(&cluster, "tidegate submit --dry-run --environment library/python:3 -- true")?.ended_with(3)?;
+    assert_contains(&dry.stderr, &["needs podman or docker"]);
     Ok(())
 }
 

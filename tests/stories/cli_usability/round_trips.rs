@@ -177,7 +177,7 @@ fn one_request_prints_the_same_as_several() -> Result<()> {
         "no earlier than",
         "What differs",
         "is draining",
-        "host's own programs",
+        "there is no environment",
     ];
     assert_contains(&outputs[0], &expected);
     Ok(())

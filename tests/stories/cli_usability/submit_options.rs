@@ -109,7 +109,10 @@ fn elements_are_named_by_their_index_and_each_attempt_has_its_outputs() -> Resul
 
 #[test]
 fn a_package_index_needs_an_absolute_url() -> Result<()> {
-    let cluster = TestCluster::up()?;
+    // The runs are held, so any program can stand in for uv.
+    let files = tidegate_tests::TestHome::new()?;
+    let config = files.write("server.toml", "workers.uv = '/bin/false'")?;
+    let cluster = TestCluster::options().argument("--config").argument(config).up()?;
     let submit = |file: &str, text: &str| {
         cluster.home().write(&format!("project/{file}"), text)?;
         sh(&cluster, &format!("tidegate submit --hold --environment {file} -- true"))

@@ -205,7 +205,7 @@ fn pipeline_cost_is_the_sum_of_its_steps_and_a_sweep_stops_at_max_cost() -> Resu
     renting.wait_for("provider list", |all| all["items"][0]["name"] == "sky")?;
     renting.json("size list --provider sky")?;
     renting.pool("spot", renting.sizes[0], json!({}))?;
-    let step = |command| json!({"command": command, "environment": "azureml:any", "resources": {"cpus": 1}});
+    let step = |command| json!({"command": command, "resources": {"cpus": 1}});
     let job = json!({"type": "pipeline", "settings": {"default_compute": "spot"}, "jobs": {"a": step("sleep 1"), "b": step("sleep 2")}});
     let file = renting.cluster.home().write("steps/job.json", job.to_string())?;
     renting.json(&format!("submit {} --name steps", file.display()))?;

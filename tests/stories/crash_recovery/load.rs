@@ -44,7 +44,6 @@ impl LoadRun {
     pub(crate) fn job(&self, tally: &ExecutionTally) -> Value {
         let mut job = json!({
             "command": ExecutionTally::counted(if self.nap.is_some() { SHORT } else { LASTS }),
-            "environment": "azureml:any",
             "compute": "azureml:busy",
             "resources": {"cpus": 1},
             "environment_variables": {"TALLY": tally.folder()},

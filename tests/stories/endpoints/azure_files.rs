@@ -33,7 +33,13 @@ fn public_endpoint_files_are_accepted_or_refused_with_the_missing_feature() -> R
     ) else {
         return Ok(());
     };
-    let cluster = TestCluster::up()?;
+    // The server is drained, so no program has to build an image, and it may ask no registry.
+    let config =
+        "outside = false\npreparation = {conda_program = '/bin/false', container_program = '/bin/false'}\n";
+    let files = tidegate_tests::TestHome::new()?;
+    let cluster =
+        TestCluster::options().argument("--config").argument(files.write("server.toml", config)?).up()?;
+    crate::azure::stand_ins::map_environments(&cluster)?;
     let table = fs::read_to_string(shared.join("dev.tsv"))?;
     let run = |line: &str| cluster.tidegate(line.split(' '))?.succeeded();
     for (name, version) in
@@ -54,6 +60,11 @@ fn public_endpoint_files_are_accepted_or_refused_with_the_missing_feature() -> R
         };
         let text =
             fs::read_to_string(shared.join("examples").join(row[0]))?.replace("{insert random GUID}", "guid");
+        // Azure's own scripts fill in the placeholders in the names of images.
+        let text = ["{{acr_name}}", "{{ACR_NAME}}"]
+            .iter()
+            .fold(text, |text, name| text.replace(&format!("{name}.azurecr.io"), "localhost"))
+            .replace("{{model_name}}", "m");
         let folder = format!("files/{number}/a/b");
         let file = cluster.home().write(&format!("{folder}/file.yml"), text)?;
         stand_in(&cluster, &folder, &json!(read_keys(&file)?))?;

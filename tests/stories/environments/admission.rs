@@ -1,4 +1,4 @@
-//! What happens to a job with an image before it is queued. No container program takes part.
+//! What happens to a job with an image before it is queued. No container program is started.
 
 use std::{
     io::{BufRead, BufReader, Write},
@@ -52,7 +52,8 @@ fn plain_registry() -> Result<String> {
 #[test]
 fn image_tags_are_pinned_through_redirects_and_builds_support_dry_runs() -> Result<()> {
     let folder = TestHome::new()?;
-    let config = folder.write("server.toml", "outside = false\n[preparation]\ncontainers = true\n")?;
+    let config =
+        folder.write("server.toml", "outside = false\n[preparation]\ncontainer_program = '/bin/false'\n")?;
     let cluster = TestCluster::options().argument("--config").argument(config).up()?;
     cluster.tidegate(["drain"])?.succeeded()?;
     let registry = plain_registry()?;

@@ -28,7 +28,7 @@ pub(super) fn with_programs(
 }
 
 fn submit(cluster: &TestCluster, command: &str, more: &str) -> Result<tidegate_tests::CommandResult> {
-    let file = cluster.job(&format!("command: {command}\nenvironment: azureml:any\n{more}"))?;
+    let file = cluster.job(&format!("command: {command}\n{more}"))?;
     cluster.tidegate(["submit", &file, "--stream"])
 }
 

@@ -5,10 +5,7 @@ use tidegate_tests::TestCluster;
 
 #[test]
 fn expressions_in_variables_are_expanded_and_errors_are_explained() -> Result<()> {
-    let folder = tempfile::tempdir()?;
-    let config = folder.path().join("server.toml");
-    std::fs::write(&config, "[preparation]\nconda = true\n")?;
-    let cluster = TestCluster::options().argument("--config").argument(&config).up()?;
+    let cluster = TestCluster::up()?;
     let job = "command: 'test \"$MODEL\" = ${{outputs.model}}/a && echo \"$TEXT\"'\noutputs: {model: }\n\
                inputs: {rate: '${{secrets.other}}'}\nenvironment_variables:\n  MODEL: ${{outputs.model}}/a\n  \
                TEXT: ${{ inputs.rate }} ${{name}}\n  TEMPLATE: ${{ own }}\n";

@@ -18,6 +18,7 @@ fn packages(cluster: &TestCluster, run: &str) -> Result<Value> {
 fn a_registered_environment_is_immutable_and_usable_by_name() -> Result<()> {
     let cluster = TestCluster::up()?;
     cluster.apply(POOL)?;
+    cluster.map_environments(&["train"])?;
     let list = cluster.home().write("requirements.txt", "numpy==2.1.0\n")?;
     let apply = || {
         cluster.tidegate([
@@ -61,6 +62,7 @@ fn a_registered_environment_is_immutable_and_usable_by_name() -> Result<()> {
 fn a_job_embeds_the_files_that_its_environment_references() -> Result<()> {
     let cluster = TestCluster::up()?;
     cluster.apply(POOL)?;
+    cluster.map_environments(&["conda:sk"])?;
     let home = cluster.home();
     home.write("image/Dockerfile", "FROM scratch\n")?;
     home.write("conda.yml", "name: sk\ndependencies: [python=3.12, pip, {pip: [-r list.txt]}]\n")?;
@@ -79,7 +81,7 @@ fn a_job_embeds_the_files_that_its_environment_references() -> Result<()> {
 }
 
 #[test]
-fn the_environment_option_installs_packages_by_default_or_suggests_a_fix() -> Result<()> {
+fn a_local_run_gets_its_packages_or_is_refused_with_a_remedy() -> Result<()> {
     let tools = tempfile::tempdir()?;
     let config = tools.path().join("server.toml");
     let uv = tools.path().join("uv");
@@ -102,10 +104,10 @@ fn the_environment_option_installs_packages_by_default_or_suggests_a_fix() -> Re
     let missing = cluster.job("command: python3 -c 'import not_installed'")?;
     let failed = cluster.tidegate(["submit", &missing, "--stream"])?.ended_with(1)?;
     assert!(failed.stderr.contains("--environment requirements.txt"), "{failed}");
-    let deployed = cluster.tidegate(["deploy", "model", "--environment", &conda])?.ended_with(3)?;
-    assert!(deployed.stderr.contains("preparation.conda true"), "{deployed}");
-    refuses(&conda, "tidegate config set preparation.conda true")?;
-    refuses("library/python:3", "tidegate config set preparation.containers true")?;
+    refuses(&conda, "needs micromamba, mamba or conda, which the server's machine lacks")?;
+    refuses("library/python:3", "needs podman or docker")?;
+    refuses("azureml:AzureML-sklearn-1.5@latest", "needs uv or micromamba")?;
+    refuses("azureml:AzureML-sklearn-0.24@latest", "no environment")?;
 
     fs::write(&uv, "#!/bin/sh\necho the mock was asked; exit 1\n")?;
     fs::set_permissions(&uv, std::os::unix::fs::PermissionsExt::from_mode(0o755))?;
@@ -114,14 +116,8 @@ fn the_environment_option_installs_packages_by_default_or_suggests_a_fix() -> Re
     assert_eq!(packages(&cluster, "typed")?, json!(["idna"]));
 
     cluster.tidegate(["config", "set", "preparation.conda", "false"])?.succeeded()?;
-    let typed = cluster.tidegate(["submit", &job, "--wait", "--environment", &list])?.succeeded()?;
-    assert!(
-        typed.stderr.contains("host's own programs") && typed.stderr.contains("preparation.conda true"),
-        "{typed}"
-    );
     let from_file = cluster.job(&format!("command: 'true'\nenvironment: file:{list}"))?;
-    let on_host = cluster.tidegate(["submit", &from_file, "--wait"])?.succeeded()?;
-    assert!(on_host.stderr.contains("host's own programs"), "{on_host}");
-    cluster.tidegate(["config", "set", "preparation.conda", "true"])?.succeeded()?;
-    refuses(&conda, "needs `micromamba`")
+    let refused = cluster.tidegate(["submit", &from_file])?.ended_with(3)?;
+    assert!(refused.stderr.contains("tidegate config set preparation.conda true"), "{refused}");
+    cluster.tidegate(["submit", &from_file, "--wait", "--environment", "host"])?.succeeded().map(drop)
 }

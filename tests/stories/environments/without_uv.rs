@@ -1,4 +1,4 @@
-//! `--environment` works on a server without uv, as every test server is.
+//! Python packages are installed on a server without uv, as every test server is.
 
 use std::{env, fs, os::unix::fs::PermissionsExt, process::Command};
 
@@ -19,7 +19,7 @@ with zipfile.ZipFile(project / name, "w") as wheel:
 "#;
 
 #[test]
-fn a_run_uses_the_hosts_programs_if_python_lacks_venv() -> Result<()> {
+fn a_run_does_not_start_if_python_lacks_venv() -> Result<()> {
     let programs = tempfile::tempdir()?;
     let python = programs.path().join("python3");
     fs::write(&python, "#!/bin/sh\ncase $* in *ensurepip*) exit 1;; esac\necho own Python\n")?;
@@ -30,20 +30,19 @@ fn a_run_uses_the_hosts_programs_if_python_lacks_venv() -> Result<()> {
     let job = cluster.job("command: python3 train.py")?;
     let ran = cluster
         .tidegate(["submit", &job, "--name=plain", "--stream", "--environment", &list])?
-        .succeeded()?;
-    assert_eq!(ran.stdout, "own Python\n");
-    ensure!(ran.stderr.contains("host's own programs"), "{ran}");
+        .ended_with(1)?;
+    assert_eq!(ran.stdout, "");
     let shown = super::show(&cluster, "plain")?;
     ensure!(shown.contains("python3-venv"), "{shown}");
     Ok(())
 }
 
 #[test]
-fn no_environment_is_built_if_the_python_version_does_not_match() -> Result<()> {
+fn a_run_does_not_start_if_the_python_version_does_not_match() -> Result<()> {
     let cluster = TestCluster::up()?;
     let file = cluster.home().write("conda.yml", "dependencies: [python=3.1]")?.display().to_string();
     let job = cluster.job("command: 'true'")?;
-    cluster.tidegate(["submit", &job, "--name=other", "--wait", "--environment", &file])?.succeeded()?;
+    cluster.tidegate(["submit", &job, "--name=other", "--wait", "--environment", &file])?.ended_with(1)?;
     let shown = super::show(&cluster, "other")?;
     ensure!(shown.contains("no Python 3.1 with `venv`"), "{shown}");
     Ok(())
@@ -53,21 +52,16 @@ mod soak {
     use super::*;
 
     #[test]
-    fn venv_installs_packages_of_the_environment_option_but_not_of_a_job_file() -> Result<()> {
+    fn venv_installs_the_packages_of_a_job_file() -> Result<()> {
         let cluster = TestCluster::up()?;
         let wheels = tempfile::tempdir()?;
         ensure!(Command::new("python3").args(["-c", MAKE_INDEX]).arg(wheels.path()).status()?.success());
         let list = format!("--index-url file://{}\ngreeting\n", wheels.path().display());
         let list = cluster.home().write("requirements.txt", &list)?.display().to_string();
 
-        let job = cluster.job("command: python3 -c 'import greeting'")?;
-        let typed = cluster.tidegate(["submit", &job, "--stream", "--environment", &list])?.succeeded()?;
-        ensure!(typed.stdout.contains("venv is building") && typed.stdout.ends_with("hello\n"), "{typed}");
-        ensure!(!typed.stderr.contains("host's own programs"), "{typed}");
-
         let job = cluster.job(&format!("command: python3 -c 'import greeting'\nenvironment: file:{list}"))?;
-        let from_file = cluster.tidegate(["submit", &job, "--stream"])?.ended_with(1)?;
-        ensure!(from_file.stderr.contains("host's own programs"), "{from_file}");
+        let ran = cluster.tidegate(["submit", &job, "--stream"])?.succeeded()?;
+        ensure!(ran.stdout.contains("venv is building") && ran.stdout.ends_with("hello\n"), "{ran}");
         Ok(())
     }
 }

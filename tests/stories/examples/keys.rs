@@ -52,7 +52,7 @@ const TRANSLATED: [(&str, &str); 2] = [("tidegate", "own_mpirun"), ("distributio
 /// All keys of a job that can be read at one of `JOB_PLACES`, also those that are not supported yet.
 pub(crate) fn of_jobs(place: &str) -> BTreeSet<String> {
     let probe = JOB_PLACES.iter().find(|(name, _)| *name == place).map_or("PROBE: 1", |(_, probe)| probe);
-    let rest = if place == "environment" { "" } else { "environment: azureml:e\n" };
+    let rest = if place == "environment" { "" } else { "environment: host\n" };
     known(&format!("command: x\n{rest}{probe}\n"))
 }
 

@@ -53,7 +53,7 @@ fn findings(text: &str) -> Vec<String> {
 #[test]
 fn keys_missing_from_the_examples_are_refused() {
     for (place, key, part) in JOB {
-        let found = findings(&format!("command: x\nenvironment: azureml:e\n{part}\n"));
+        let found = findings(&format!("command: x\nenvironment: host\n{part}\n"));
         assert_eq!(
             found.len(),
             1,

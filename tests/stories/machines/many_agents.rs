@@ -24,7 +24,7 @@ fn all_100_agents_reconnect_after_the_controller_is_killed() -> Result<()> {
     let agents = LightAgents::start(JoinedMachines::join(&cluster, "lab", AGENTS)?)?;
     wait_for_nodes(&cluster, "idle")?;
     let job = json!({
-        "command": "train", "environment": "azureml:any", "compute": "azureml:lab", "resources": {"cpus": 1},
+        "command": "train", "compute": "azureml:lab", "resources": {"cpus": 1},
     });
     let submitted = cluster.caller()?.post("/runs", &json!({"name": "all", "job": job, "count": AGENTS}))?;
     assert_eq!(submitted.status, 201, "{submitted:?}");

@@ -35,7 +35,7 @@ fn conditions_are_logged_exported_and_listed_after_a_fail_over() -> Result<()> {
     cluster.start_all()?;
     cluster.caller(0).apply_pool("one", &json!({"size": "Standard_D2s_v5", "max_instances": 1}))?;
     cluster.tidegate(0, &["pool", "drain", "one"])?.succeeded()?;
-    let job = json!({"command": "true", "environment": "azureml:any", "compute": "one"});
+    let job = json!({"command": "true", "compute": "one"});
     ensure!(cluster.caller(0).post("/runs", &json!({"name": "waits", "job": job}))?.status == 201);
     let drained = ["pools.drained", "pool one"];
     wait_for_record(&cluster, 0, drained, false)?;

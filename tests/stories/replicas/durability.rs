@@ -24,7 +24,6 @@ inputs:
   data: {type: uri_file, path: data.bin}
 outputs:
   copy: {type: uri_folder}
-environment: azureml:any
 compute: azureml:busy
 "#;
 

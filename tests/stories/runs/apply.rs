@@ -9,6 +9,7 @@ use super::POOL;
 #[test]
 fn apply_validates_the_whole_folder_first_and_is_idempotent() -> Result<()> {
     let cluster = TestCluster::up()?;
+    cluster.map_environments(&["py"])?;
     let write = |name: &str, text: &str| cluster.home().write(&format!("lab/{name}"), text).map(drop);
     let folder = cluster.home().path().join("lab").display().to_string();
     let apply = || cluster.tidegate(["apply", "-R", &folder]);

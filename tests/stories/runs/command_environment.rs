@@ -82,7 +82,7 @@ fn what_cannot_start_fails_once(cluster: &TestCluster) -> Result<()> {
         assert!([126, 127].map(Some).contains(&run["exit_code"].as_i64()), "{run}");
         assert!(run["notes"].to_string().contains(expected), "{run}");
     }
-    let zero = cluster.job("command: \"tr ' ' '\\0'\"\nenvironment: azureml:any\ncompute: small\n")?;
+    let zero = cluster.job("command: \"tr ' ' '\\0'\"\ncompute: small\n")?;
     let refused = cluster.tidegate(["submit", &zero])?.ended_with(2)?;
     assert!(refused.stderr.contains("zero byte"), "{refused}");
     Ok(())

@@ -19,7 +19,7 @@ fn with_two_gpus() -> Result<(TestCluster, TempDir)> {
 
 /// A job without `compute`.
 fn job(command: &str, more: &str) -> String {
-    format!("command: |\n  {command}\nenvironment: azureml:any\n{more}")
+    format!("command: |\n  {command}\n{more}")
 }
 
 #[test]

@@ -37,7 +37,7 @@ fn exit_codes_distinguish_failed_cancelled_and_refused_runs() -> Result<()> {
 
     let unknown = cluster.tidegate(["run", "show", "nobody"])?.ended_with(3)?;
     assert!(unknown.stderr.contains("nobody"), "{unknown}");
-    let elsewhere = cluster.job("command: echo\nenvironment: azureml:any\ncompute: nowhere\n")?;
+    let elsewhere = cluster.job("command: echo\ncompute: nowhere\n")?;
     let refused = cluster.tidegate(["submit", &elsewhere])?.ended_with(3)?;
     assert!(refused.stderr.contains("nowhere") && refused.stderr.contains("tidegate pool"), "{refused}");
 

@@ -24,7 +24,7 @@ fn code_from_a_tar_file_is_executed() -> Result<()> {
     let uploaded = send_authorized(&cluster, "POST /api/v1/folders", &[], &packed.stdout)?;
     ensure!(uploaded.status == 201, "{uploaded:?}");
     let code = uploaded.json::<Value>()?["path"].clone();
-    let job = json!({"command": "./main", "environment": "azureml:any", "compute": "small", "code": code});
+    let job = json!({"command": "./main", "compute": "small", "code": code});
     let run = json!({"name": "packed", "job": job}).to_string();
     let submitted = send_authorized(&cluster, "POST /api/v1/runs", &[], run.as_bytes())?;
     ensure!(submitted.status == 201, "{submitted:?}");

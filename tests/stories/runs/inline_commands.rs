@@ -35,7 +35,7 @@ fn an_inline_command_gets_its_arguments_unchanged_in_a_copy_of_the_folder() -> R
 #[test]
 fn a_job_can_come_from_standard_input_but_not_after_two_dashes() -> Result<()> {
     let cluster = TestCluster::up()?;
-    let job = cluster.job("command: echo read\nenvironment: azureml:any\n")?;
+    let job = cluster.job("command: echo read\n")?;
     let input = cluster.command().args(["submit", "-", "--stream"]).stdin(File::open(&job)?).output()?;
     assert_eq!(String::from_utf8_lossy(&input.stdout), "read\n", "{input:?}");
     let file = cluster.tidegate(["submit", "--stream", "--", &job])?.ended_with(2)?;

@@ -21,7 +21,6 @@ inputs:
 outputs:
   copy: {type: uri_folder}
   single: {type: uri_file}
-environment: azureml:any
 compute: small
 "#;
 

@@ -25,7 +25,7 @@ fn old_running_runs_are_listed_before_many_newer_queued_runs() -> Result<()> {
         cluster.tidegate(["submit", &file, "--name", name, "--set", "experiment_name=old"])?.succeeded()?;
         cluster.wait_for_state(name, "Running")?;
     }
-    let job = json!({"command": "true", "environment": "azureml:any", "compute": "small"});
+    let job = json!({"command": "true", "compute": "small"});
     let runs: Vec<Value> =
         (0..QUEUED).map(|number| json!({"name": format!("queued-{number}"), "job": job})).collect();
     let batch = json!({ "runs": runs }).to_string();

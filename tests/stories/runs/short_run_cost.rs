@@ -112,7 +112,7 @@ fn trace_run(caller: &TestCaller, tracers: &mut [CallCounter; 3], runs: &Path) -
         tracer.take_calls()?;
     }
     let name = format!("short-{before}");
-    let job = json!({"command": "/bin/true", "environment": "azureml:any", "compute": "one"});
+    let job = json!({"command": "/bin/true", "compute": "one"});
     let submitted = caller.post("/runs", &json!({"name": name, "job": job}))?;
     ensure!(submitted.status == 201, "{submitted:?}");
     let ended: Value = caller.get(&format!("/runs/{name}/wait?timeout_s=25"))?.json()?;

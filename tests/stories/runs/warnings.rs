@@ -29,8 +29,8 @@ fn submit_warns_about_surprising_job_settings() -> Result<()> {
     let misspelt = "command: echo ${{inputs.rate}}\ninputs: {rate: 1}\nenvironment: azureml:sklern@latest\ncompute: small\n";
     let file = cluster.job(misspelt)?;
     for how in ["--dry-run", "--wait", "--stream"] {
-        let warned = cluster.tidegate(["submit", &file, how])?.succeeded()?;
-        assert_stderr(&warned, &["azureml:sklern@latest", "did you mean `azureml:sklearn`"]);
+        let refused = cluster.tidegate(["submit", &file, how])?.ended_with(3)?;
+        assert_stderr(&refused, &["no environment sklern", "did you mean `azureml:sklearn`"]);
     }
     let bare = cluster.job("command: echo bare\ntags: {lr: 0.2}\ncompute: small\n")?;
     let streamed = cluster.tidegate(["submit", &bare, "--stream", "--name", "bare"])?.succeeded()?;

@@ -115,6 +115,7 @@ fn public_batch_endpoints_and_deployments_are_accepted() -> Result<()> {
         return Ok(());
     };
     let cluster = TestCluster::up()?;
+    stand_ins::map_environments(&cluster)?;
     let home = cluster.home();
     let table = fs::read_to_string(shared.join("dev.tsv"))?;
     let copied = std::process::Command::new("cp")

@@ -250,6 +250,7 @@ fn the_example_and_public_sweeps_run_unchanged() -> Result<()> {
     let cluster = TestCluster::options()
         .variable("PATH", format!("{}:{}", programs.path().display(), std::env::var("PATH")?))
         .up()?;
+    crate::azure::stand_ins::map_environments(&cluster)?;
     cluster.apply("{name: cpu-cluster, type: amlcompute, size: Standard_D4s_v3, max_instances: 2}")?;
     let data = cluster.home().write("iris.csv", "a stand-in\n")?;
     let table = fs::read_to_string(shared.join("dev.tsv"))?;

@@ -27,7 +27,7 @@ mod venv_steps;
 
 use std::{
     path::{Path, PathBuf},
-    sync::{Arc, OnceLock, atomic::AtomicBool},
+    sync::{Arc, Mutex, OnceLock, atomic::AtomicBool},
     time::Duration,
 };
 
@@ -75,6 +75,8 @@ pub(crate) struct NodeEnvironments {
     pauses: Vec<Duration>,
     /// Whether the users' caches should be measured against the limit again.
     may_have_grown: AtomicBool,
+    /// Whether the last probe has found a Python with `venv`. `None` before the first probe.
+    has_venv: Mutex<Option<bool>>,
 }
 
 impl NodeEnvironments {
@@ -93,6 +95,7 @@ impl NodeEnvironments {
             can_overlay: OnceLock::new(),
             pauses: programs::PAUSES.to_vec(),
             may_have_grown: AtomicBool::new(false),
+            has_venv: Mutex::default(),
         }
     }
 
@@ -125,7 +128,7 @@ impl NodeEnvironments {
     /// programs. Returns `None` if it may have to be built.
     pub(crate) fn available(&self, wanted: &EnvironmentRef) -> Option<Result<ChosenEnvironment, End>> {
         if wanted.is_host() {
-            return Some(Ok(ChosenEnvironment::host(None)));
+            return Some(Ok(ChosenEnvironment::host()));
         }
         if let Some(path) = wanted.existing_path() {
             return Some(Ok(ChosenEnvironment::from_users_path(path)));
@@ -133,15 +136,7 @@ impl NodeEnvironments {
         let live = self.live();
         match in_table(&live, wanted) {
             Some((key, MappedEnvironment::Existing { venv })) => Some(use_existing(key, venv)),
-            Some((_, MappedEnvironment::Built { .. })) => None,
-            None if live.containers || self.can_install_packages(wanted) => None,
-            None => {
-                let note = format!(
-                    "environment {} is not mapped on this node: the host's own programs are used",
-                    wanted.lookup_keys().first().cloned().unwrap_or_else(|| wanted.title())
-                );
-                Some(Ok(ChosenEnvironment::host(Some(note))))
-            }
+            Some((_, MappedEnvironment::Built { .. })) | None => None,
         }
     }
 

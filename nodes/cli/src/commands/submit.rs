@@ -4,7 +4,6 @@ mod active_environment;
 mod after;
 mod automl;
 mod build;
-mod buildable;
 mod change;
 mod changed_code;
 mod checkout;
@@ -14,6 +13,7 @@ mod command_line;
 mod command_warnings;
 mod continuation;
 mod data_inputs;
+mod destination;
 mod dry_run;
 mod environment;
 mod following;
@@ -43,7 +43,6 @@ mod taken_name;
 use after::AfterArg;
 pub(crate) use automl::AutoMlArgs;
 pub(super) use build::EnvironmentBuildArgs;
-pub(super) use buildable::{WithoutPackages, require as require_environment};
 pub(super) use change::{parse_variable, set_all};
 use change::{with_changes, with_labels, with_variables};
 pub(super) use changed_code::warn_about_changed_code;
@@ -55,7 +54,6 @@ pub(super) use invoke::BatchInvokeOptions;
 pub(super) use job_file::JobFile;
 pub(super) use private_values::GivenVariables;
 use project_defaults::AdoptedDefaults;
-pub(super) use run_warnings::about_environment as environment_warning;
 pub(crate) use sbatch::SbatchArgs;
 use sending::{JobDraft, ScriptConnection, send, try_with_cache};
 use source::{JobSource, SourceJob};
@@ -336,25 +334,6 @@ impl SubmitArgs {
             return self.send_job(&client, &draft, format);
         }
         try_with_cache(&client, &|client| self.send_job(client, &draft, format))
-    }
-
-    /// Adapts the environment given with `--environment` to the job's nodes, and fails if they cannot build it. In a
-    /// dry run, returns the reason instead of failing.
-    fn fit_environment(
-        &self,
-        client: &Client,
-        job: &mut CommandJob,
-        source: Option<JobSource<'_>>,
-    ) -> Result<Option<String>, CliError> {
-        let Some(typed) = &self.environment else { return Ok(None) };
-        if let Some(environment) = adapt_environment(client, job, typed)? {
-            job.environment = environment;
-        }
-        let without_packages = match source {
-            Some(JobSource::Build) => WithoutPackages::Refuse,
-            _ => WithoutPackages::UseHostPython,
-        };
-        buildable::require(client, job, without_packages, self.dry_run)
     }
 
     fn request(

@@ -24,7 +24,7 @@ fn spec_error_distinguishes_unprintable_from_unsupported_kinds() {
 #[test]
 fn invalid_files_are_rejected_offline_with_a_line_number() {
     let home = StoryHome::new();
-    home.write("slip.yml", "command: echo\nenvironment: azureml:e\nexperiment_nme: x\n");
+    home.write("slip.yml", "command: echo\nenvironment: host\nexperiment_nme: x\n");
     let done = assert_refused(
         &home,
         "submit slip.yml",
@@ -33,11 +33,11 @@ fn invalid_files_are_rejected_offline_with_a_line_number() {
     assert!(done.err.contains("│ experiment_nme: x"), "the message must show the line: {done:?}");
     home.write("broken.yml", "command: [\n");
     assert_refused(&home, "submit broken.yml", &["broken.yml", "malformed"]);
-    home.write("type.yml", "command: echo\nenvironment: azureml:e\nlimits: {timeout: soon}\n");
+    home.write("type.yml", "command: echo\nenvironment: host\nlimits: {timeout: soon}\n");
     assert_refused(&home, "submit type.yml", &["type.yml:3", "limits.timeout"]);
     home.write(
         "two.yml",
-        "command: echo\nenvironment: azureml:e\ncompute: local\nservices: {a: {properties: {k: v}}}\n",
+        "command: echo\nenvironment: host\ncompute: local\nservices: {a: {properties: {k: v}}}\n",
     );
     assert_refused(&home, "submit two.yml", &["compute", "services", "not supported yet"]);
     File::create(home.path().join("big.yml")).unwrap().set_len(50_000_000).unwrap();

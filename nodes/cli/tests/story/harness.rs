@@ -61,7 +61,7 @@ impl StoryHome {
 
     /// Writes a job file with this command and additional lines.
     pub(crate) fn job(&self, name: &str, command: &str, more: &str) -> PathBuf {
-        self.write(name, &format!("environment: azureml:none@latest\ncommand: {command}\n{more}\n"))
+        self.write(name, &format!("environment: host\ncommand: {command}\n{more}\n"))
     }
 
     /// Installs the program in this folder, or replaces the installed one. Later commands use it.

@@ -171,7 +171,7 @@ fn sweep_file_gets_the_same_checks_with_and_without_the_file_flag() {
     let _up = home.up("");
     let sweep = "\
 type: sweep
-trial: {command: 'echo ${{search_space.x}}', environment: {image: 'localhost/own:1'}}
+trial: {command: 'echo ${{search_space.x}}', environment: 'azureml:own:1'}
 search_space: {x: {type: choice, values: [1]}}
 sampling_algorithm: grid
 objective: {goal: minimize, primary_metric: loss}
@@ -180,7 +180,7 @@ limits: {max_total_trials: 1}
     home.write("sweep.yml", sweep);
     for line in ["submit sweep.yml", "submit -f sweep.yml"] {
         let done = home.run(line);
-        assert!(done.code == 0 && done.err.contains("the host's own programs"), "{done:?}");
+        assert!(done.code == 3 && done.err.contains("no environment own"), "{done:?}");
     }
 }
 

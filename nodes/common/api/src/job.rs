@@ -27,7 +27,7 @@ impl ToSchema for Job {
 fn example() -> Value {
     json!({
         "command": "python3 train.py --epochs ${{inputs.epochs}} --model ${{outputs.model}}/model.json",
-        "environment": "azureml:python@latest",
+        "environment": "host",
         "inputs": {"epochs": 20},
         "outputs": {"model": {"type": "uri_folder"}},
         "compute": "azureml:default",

@@ -43,8 +43,7 @@ pub struct StatusView {
     /// Why new runs are refused. Absent if they are accepted.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub refusing: Option<String>,
-    /// The names of the environments that the server's configuration defines. Runs with any other environment use the
-    /// host's own programs.
+    /// The names of the environments that the server's configuration defines.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub environments: Option<Vec<String>>,
     /// The kinds of environments that nodes prepare for runs. Absent in responses of older releases, whose nodes
@@ -98,7 +97,7 @@ pub struct PreparationView {
 /// The environments that the nodes on the server's own machine can build.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct LocalPreparationView {
-    /// Whether local nodes may install Python packages with `uv`, even without `conda`.
+    /// Whether local nodes may install Python packages.
     pub packages: bool,
     /// Whether serverless jobs run on local nodes, because no provider rents VMs for them.
     pub serverless: bool,

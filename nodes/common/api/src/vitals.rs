@@ -98,6 +98,9 @@ pub struct VitalsView {
     /// The keys in which controllers' files disagree with the cluster's configuration, or with each other.
     #[serde(default)]
     pub config_differences: Vec<ConfigDifference>,
+    /// A finding for each changed default that affects pools, schedules or deployments from before the upgrade.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub changed_defaults: Vec<crate::ConditionView>,
     /// The webhooks whose last delivery has failed.
     #[serde(default)]
     pub failing_webhooks: Vec<WebhookStatus>,

@@ -165,8 +165,7 @@ pub(crate) static AUTOML: LazyLock<AzureEnvironment> = LazyLock::new(|| AzureEnv
 });
 
 /// Returns the Azure ML environment that `environment` names, if any: by its name in a workspace, such as
-/// `azureml:AzureML-sklearn-1.5@latest`, by its name in the registry `azureml`, or by its image. An unknown version
-/// resolves to the newest one that is known.
+/// `azureml:AzureML-sklearn-1.5@latest`, by its name in the registry `azureml`, or by its image.
 pub fn azure_environment(environment: &EnvironmentRef) -> Option<&'static AzureEnvironment> {
     let name = azure_name(environment)?.to_ascii_lowercase();
     let name = plain(&name);
@@ -179,11 +178,7 @@ pub fn azure_environment(environment: &EnvironmentRef) -> Option<&'static AzureE
         let known = plain(known.name).split("-cuda").next().unwrap_or_default();
         name.strip_prefix(known).is_some_and(|rest| !rest.starts_with(|next: char| next.is_ascii_digit()))
     };
-    let is_of_family = |known: &&AzureEnvironment| {
-        let version = plain(known.name).find(|c: char| c.is_ascii_digit());
-        version.is_some_and(|version| name.starts_with(&plain(known.name)[..version]))
-    };
-    ENVIRONMENTS.iter().find(is_same).or_else(|| ENVIRONMENTS.iter().find(is_of_family))
+    ENVIRONMENTS.iter().find(is_same)
 }
 
 /// Strips the prefix `acpt-` from `name`. The environments for PyTorch had names without it at first.
@@ -236,15 +231,9 @@ mod tests {
             ("azureml://registries/azureml/environments/sklearn-1.5/labels/latest", "sklearn-1.5"),
             ("azureml:AzureML-AutoML@prod", "automl"),
             ("azureml:AzureML-lightgbm-3.3@latest", "lightgbm-3.3"),
-            ("azureml:AzureML-lightgbm-3.2-ubuntu18.04-py37-cpu@latest", "lightgbm-3.3"),
             ("azureml:AzureML-tensorflow-2.16-cuda12@latest", "tensorflow-2.16-cuda12"),
             ("azureml:AzureML-ACPT-pytorch-1.13-py38-cuda11.7-gpu:10", "acpt-pytorch-1.13-cuda11.7"),
-            ("azureml:AzureML-pytorch-1.10-ubuntu18.04-py38-cuda11-gpu:3", "acpt-pytorch-2.8-cuda12.6"),
             ("azureml:AzureML-acpt-pytorch-2.8-cuda12.6@latest", "acpt-pytorch-2.8-cuda12.6"),
-            (
-                "azureml://registries/azureml/environments/acpt-pytorch-9.0-cuda20/versions/1",
-                "acpt-pytorch-2.8-cuda12.6",
-            ),
             (
                 "azureml://registries/azureml/environments/responsibleai-tabular/versions/28",
                 "responsibleai-tabular",
@@ -261,6 +250,8 @@ mod tests {
             "azureml:sklearn-1.5:1",
             "azureml:AzureML-minimal-ubuntu@latest",
             "azureml://registries/mine/environments/sklearn-1.5/versions/1",
+            "azureml:AzureML-lightgbm-3.2-ubuntu18.04-py37-cpu@latest",
+            "azureml://registries/azureml/environments/acpt-pytorch-9.0-cuda20/versions/1",
             "azureml:é",
             "python:3.11",
         ] {

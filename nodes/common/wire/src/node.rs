@@ -47,7 +47,7 @@ pub struct NodeConfiguration {
     pub conda: bool,
     pub containers: bool,
     pub log_limit_mib: Option<u64>,
-    /// Whether the node builds the environments that need only `uv` even without `conda`, provided that it has `uv`.
+    /// Only a leader of 0.6.0 sets this, to have Python packages installed although `conda` is off.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub packages: bool,
 }

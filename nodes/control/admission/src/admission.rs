@@ -3,16 +3,20 @@
 use crate::data::rules::DataRules;
 use crate::error::AdmissionError;
 use crate::shares::{budgets, on_thread};
+use std::sync::Arc;
 use tidegate_controller::Controller;
 use tidegate_os::erased::erase;
+use tidegate_scheduler::build_tools::BuildTools;
 use tidegate_scheduler::gpu_record::GpuRecord;
 use tidegate_spec::OutsideAccess;
 
 /// The part of the server's configuration that applies to jobs.
-#[derive(Clone, Debug)]
+#[derive(Clone)]
 pub struct AdmissionConfig {
     /// The GPUs that the server's own machine offers, as they were at its start.
     pub own_gpus: Vec<GpuRecord>,
+    /// Searches the server's own machine for the tools that build environments.
+    pub local_tools: Arc<dyn Fn() -> BuildTools + Send + Sync>,
     /// The addresses for which this server has local content.
     pub outside: OutsideAccess,
     /// The hosts and folders that workspaces may name.

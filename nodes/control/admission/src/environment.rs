@@ -3,10 +3,11 @@
 
 use crate::admission::Admission;
 use crate::earlier_job::EarlierJob;
-use crate::environment_support::{self, PoolPreparation};
+use crate::environment_support;
 use crate::error::AdmissionError;
 use crate::image_digest::{ImageDigests, keep_digest};
 use crate::once_cache::OnceCache;
+use crate::pool_preparation::{NodeOrigin, PoolPreparation};
 use crate::request::CommandRequest;
 use crate::submissions::SubmitPurpose;
 use serde_json::{Value, json};
@@ -20,7 +21,8 @@ use tidegate_spec::{CommandJob, EnvironmentRef, compute_name};
 pub(crate) struct KnownEnvironment {
     /// The definition that the job's reference resolves to, or `None` if the workspace has no environment of that name.
     defined: Option<Result<Value, Refusal>>,
-    pool: PoolPreparation,
+    /// The pools in which the run may end up.
+    pools: Vec<PoolPreparation>,
 }
 
 /// A cache of [`KnownEnvironment`], keyed by workspace, pool, and the name and version of the environment.
@@ -39,9 +41,10 @@ impl KnownEnvironment {
         let named = named.map(|(name, version)| (name.to_owned(), version.to_owned()));
         let question = (workspace.clone(), pool.clone(), named.clone());
         let read = move |core: &Core| {
-            let defined = named.and_then(|(name, version)| find(core.state(), &workspace, &name, &version));
-            PoolPreparation::of(core.state(), &workspace, pool.as_deref())
-                .map(|pool| KnownEnvironment { defined, pool })
+            let defined =
+                named.and_then(|(name, version)| find_registered(core.state(), &workspace, &name, &version));
+            PoolPreparation::list_candidates(core.state(), &workspace, pool.as_deref())
+                .map(|pools| KnownEnvironment { defined, pools })
         };
         known
             .get(question, || async move {
@@ -52,7 +55,7 @@ impl KnownEnvironment {
 }
 
 /// Returns the run in `workspace` that already has `name`, if any.
-async fn find_submitted_run(
+pub(crate) async fn find_submitted_run(
     admission: &Admission,
     workspace: &str,
     name: &str,
@@ -65,7 +68,7 @@ async fn find_submitted_run(
         .await?)
 }
 
-/// Replaces the reference of a job by its definition. If nodes will make the environment, checks that they can, and adds the digest
+/// Replaces the reference of a job by its definition. If nodes will make the environment, checks its definition, and adds the digest
 /// of its image. Returns a warning, if there is one.
 pub(crate) async fn complete_environment(
     admission: &Admission,
@@ -76,16 +79,16 @@ pub(crate) async fn complete_environment(
     images: &ImageDigests,
     purpose: SubmitPurpose,
 ) -> Result<Option<String>, AdmissionError> {
+    if request.job.environment.is_host() {
+        // Agents know only one name for it.
+        request.job.environment = EnvironmentRef::host();
+    }
     if request.job.environment.is_preinstalled() {
         return Ok(None);
     }
-    let KnownEnvironment { defined, pool } = KnownEnvironment::of(admission, known, request).await?;
+    let KnownEnvironment { defined, mut pools } = KnownEnvironment::of(admission, known, request).await?;
     let CommandRequest { job, workspace, name, .. } = request;
-    let settings = admission.controller.settings();
-    let table = settings.environments();
-    let is_in_table = |environment: &EnvironmentRef| {
-        !table.is_empty() && environment.lookup_keys().iter().any(|key| table.contains_key(key))
-    };
+    let is_in_table = |environment: &EnvironmentRef| admission.find_mapping(environment).is_some();
     match defined {
         None => {}
         Some(Err(_)) if is_in_table(&job.environment) => {}
@@ -102,13 +105,12 @@ pub(crate) async fn complete_environment(
             }
         }
     }
-    // Pools that are created for serverless runs have no preparation settings of their own.
-    let pool = if job.serverless().is_some() { PoolPreparation::default() } else { pool };
-    let containers = pool.containers.unwrap_or(settings.containers());
-    if is_in_table(&job.environment) || !(containers || pool.conda.unwrap_or(settings.conda())) {
+    if is_in_table(&job.environment) {
         return Ok(None);
     }
-    let usable = environment_support::check(&job.environment, workspace, containers, purpose);
+    let mapped =
+        Vec::from_iter(admission.controller.settings().environments().into_iter().map(|(name, _)| name));
+    let usable = environment_support::check(&job.environment, workspace, &mapped, purpose);
     let has_image = job.environment.definition().is_some_and(|definition| definition.image.is_some());
     if usable.is_ok() && !has_image {
         return Ok(None);
@@ -122,7 +124,13 @@ pub(crate) async fn complete_environment(
         return Ok(None);
     }
     usable?;
-    if containers {
+
+    if job.serverless().is_some() {
+        let rents = admission.controller.accounts().values().any(|account| account.settings.serverless);
+        pools = vec![PoolPreparation::serverless(if rents { NodeOrigin::Rented } else { NodeOrigin::Local })];
+    }
+    // Without such a pool the run is about to be refused, and no registry needs to hear of it.
+    if pools.iter().any(|pool| pool.may_run_containers(admission)) {
         Box::pin(images.pin(admission, user, workspace.clone(), &mut job.environment)).await
     } else {
         Ok(None)
@@ -135,26 +143,20 @@ fn name_of(environment: &EnvironmentRef) -> Option<&str> {
 
 impl Admission {
     /// Returns the image of an admitted job if nodes will use it and its digest is not known, and otherwise `None`.
-    pub async fn find_unpinned_image(
-        &self,
-        workspace: &str,
-        job: &CommandJob,
-    ) -> Result<Option<String>, AdmissionError> {
-        let EnvironmentRef::Inline(inline) = &job.environment else { return Ok(None) };
-        let Some(image) = inline.image.clone().filter(|image| !image.contains('@')) else { return Ok(None) };
-        let workspace = workspace.to_owned();
-        let pool = job.pool().map(str::to_owned);
-        let pool =
-            self.controller.read(move |core| PoolPreparation::of(core.state(), &workspace, pool.as_deref()));
-        let of_pool =
-            pool.await?.map_err(AdmissionError::internal)?.containers.filter(|_| job.serverless().is_none());
-        Ok(of_pool.unwrap_or(self.controller.settings().containers()).then_some(image))
+    pub fn find_unpinned_image(&self, job: &CommandJob) -> Option<String> {
+        let image = job.environment.definition()?.image.clone().filter(|image| !image.contains('@'))?;
+        self.find_mapping(&job.environment).is_none().then_some(image)
     }
 }
 
 /// Returns the definition of `version` of the environment `name`, including its name and version. Returns `None` if the
 /// workspace has no environment of that name, and an error if it has no such version.
-fn find(state: &State, workspace: &str, name: &str, version: &str) -> Option<Result<Value, Refusal>> {
+pub(crate) fn find_registered(
+    state: &State,
+    workspace: &str,
+    name: &str,
+    version: &str,
+) -> Option<Result<Value, Refusal>> {
     let key = AssetKey::new(workspace, AssetKind::ENVIRONMENT, name);
     let Some(found) = state.assets().find(&key)?.version(version) else {
         return Some(Err(Refusal::unknown_asset(&key, Some(version))));

@@ -2,38 +2,14 @@
 
 use crate::error::{AdmissionError, UnusableEnvironment};
 use crate::submissions::SubmitPurpose;
-use crate::target_pool::target_pool;
-use tidegate_provider::{InvalidSettings, ProviderSettings};
-use tidegate_scheduler::{Refusal, State};
 use tidegate_spec::{CondaFile, DataPath, EnvironmentRef, ImageName, azure_environment, nearest};
 
-/// A pool's settings for building environments. A field is `None` if the pool does not set it.
-#[derive(Debug, Clone, Copy, Default)]
-pub(crate) struct PoolPreparation {
-    pub(crate) conda: Option<bool>,
-    pub(crate) containers: Option<bool>,
-}
-
-impl PoolPreparation {
-    /// Returns the settings of the named `pool`, or of the workspace's default pool.
-    pub(crate) fn of(
-        state: &State,
-        workspace: &str,
-        pool: Option<&str>,
-    ) -> Result<PoolPreparation, InvalidSettings> {
-        let Some((pool, _)) = target_pool(state, workspace, pool) else {
-            return Ok(PoolPreparation::default());
-        };
-        let (conda, containers) = ProviderSettings::of(state, pool)?.preparation();
-        Ok(PoolPreparation { conda, containers })
-    }
-}
-
-/// Checks an environment that neither the server's table nor the workspace has under a name.
+/// Checks an environment that neither the server's table nor the workspace has under a name. `mapped` are the
+/// names in that table.
 pub(crate) fn check(
     environment: &EnvironmentRef,
     workspace: &str,
-    containers: bool,
+    mapped: &[String],
     purpose: SubmitPurpose,
 ) -> Result<(), AdmissionError> {
     let refuse = |key: &str, error: UnusableEnvironment| {
@@ -44,8 +20,9 @@ pub(crate) fn check(
         known if azure_environment(known).is_some() => return Ok(()),
         unknown => {
             let name = unknown.lookup_keys().pop().unwrap_or_default();
-            let refusal = Refusal::UnknownEnvironment { workspace: workspace.to_owned(), name };
-            return Err(AdmissionError::new(refusal, "job.environment"));
+            let similar = unknown.similar(mapped).map(str::to_owned);
+            let error = UnusableEnvironment::Unknown { workspace: workspace.to_owned(), name, similar };
+            return Err(AdmissionError::new(error, "job.environment"));
         }
     };
     let missing = |path: &DataPath| UnusableEnvironment::NotSent(path.as_str().to_owned());
@@ -59,10 +36,10 @@ pub(crate) fn check(
     }
     match (inline.build.as_ref().and_then(|build| build.path.as_ref()), &inline.image) {
         // A local build path is fine in a dry run, which happens before the upload.
-        (Some(path @ DataPath::Local(_)), _) if containers && purpose == SubmitPurpose::Run => {
+        (Some(path @ DataPath::Local(_)), _) if purpose == SubmitPurpose::Run => {
             refuse("build.path", missing(path))
         }
-        (_, Some(image)) if containers && !ImageName::parse(image).is_valid() => {
+        (_, Some(image)) if !ImageName::parse(image).is_valid() => {
             refuse("image", UnusableEnvironment::ImageName(image.clone()))
         }
         _ => Ok(()),
@@ -87,7 +64,7 @@ mod tests {
             (json!({"image": "r.io:1/a/b_c:V1.2", "conda_file": {"dependencies": []}}), "accepted"),
         ] {
             let job = CommandJob::from_json(&json!({"command": "x", "environment": environment})).unwrap();
-            let message = check(&job.environment, "lab", true, SubmitPurpose::Run)
+            let message = check(&job.environment, "lab", &[], SubmitPurpose::Run)
                 .map_or_else(|error| error.to_string(), |()| "accepted".to_owned());
             assert!(message.contains(expected), "{environment}: {message}");
         }

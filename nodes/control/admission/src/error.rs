@@ -186,6 +186,12 @@ pub enum TreeFault {
 /// The reason why no node can build an environment.
 #[derive(Debug, Error)]
 pub enum UnusableEnvironment {
+    #[error(
+        "no environment {name:.300} in workspace {workspace}; {}register it with `tidegate environment apply`, map it under \
+         `environments` in the server's configuration, or ask for the machine's own packages with the environment `host`",
+        .similar.as_ref().map(|name| format!("did you mean `azureml:{name}`? Otherwise ")).unwrap_or_default()
+    )]
+    Unknown { workspace: String, name: String, similar: Option<String> },
     #[error("the content of `{0}` was not sent with the job; correct the path, or update `tidegate`")]
     NotSent(String),
     #[error(
@@ -195,6 +201,21 @@ pub enum UnusableEnvironment {
     NoDependencies { misspelt: Option<String> },
     #[error("`{0}` is no name of an image; write it in lower case, such as `python:3.12-slim`")]
     ImageName(String),
+    #[error(
+        "the environment needs {0}, which the server's machine lacks; install that there, or ask for the machine's own \
+         packages with the environment `host`"
+    )]
+    MissingTools(tidegate_scheduler::build_tools::BuildTools),
+    #[error(
+        "the cluster builds no such environment; its owner allows that with `tidegate config set preparation.{key} true`, \
+         and the environment `host` has the machine's own packages"
+    )]
+    OffInCluster { key: &'static str },
+    #[error(
+        "pool {pool} builds no such environment; an operator allows that with `tidegate pool apply --name {pool} --set \
+         tidegate.{key}=true`, and the environment `host` has the machine's own packages"
+    )]
+    OffInPool { key: &'static str, pool: String },
 }
 
 /// The reason why no node can get an image.

@@ -43,19 +43,12 @@ impl PoolProbe<'_> {
             self.machines,
             self.has_parent,
             &self.pinned.tidegate.slurm,
+            (self.pinned.environment.list_build_tools(), self.pinned.environment.lookup_keys()),
         );
         let kind = format!("{kind:?}");
         let pool = known.get(kind, || self.try_all()).await?;
         if let Some(pool) = &pool {
-            // The client has checked the environment only against the default pool.
-            let caveat = if self.pinned.environment.is_host() {
-                String::new()
-            } else {
-                format!(
-                    "; with `--pool {pool}`, `submit` checks that its machines can provide the environment"
-                )
-            };
-            warnings.push(format!("the default pool cannot take the run, so it goes to pool {pool}{caveat}"));
+            warnings.push(format!("the default pool cannot take the run, so it goes to pool {pool}"));
         }
         Ok(pool)
     }

@@ -19,6 +19,7 @@ use crate::pool_fit::{
     RequestedMachines, choose_machines, choose_partitions, needs_whole_nodes, raise_script_cpus,
     reserve_whole_nodes,
 };
+use crate::pool_preparation::{PoolPreparations, require_build_tools};
 use crate::reference::ContentReference;
 use crate::rented_sizes::RentedSizes;
 use crate::request::{CommandRequest, JobRequest};
@@ -90,6 +91,7 @@ pub struct SharedLookups {
     images: ImageDigests,
     contents: OnceCache<HeldContent, ()>,
     environments: KnownEnvironments,
+    preparations: PoolPreparations,
     machine_choices: MachineChoices,
     machine_searches: MachineSearches,
     limits: KnownLimits,
@@ -370,6 +372,17 @@ impl<'a> Submissions<'a> {
         }
         if !submit.settings.require.is_empty() || !submit.settings.gpus.is_empty() {
             warnings.extend(Box::pin(self.check_requirements(submit)).await?);
+        }
+        if !pinned.environment.is_preinstalled() {
+            let known = &self.lookups.preparations;
+            Box::pin(require_build_tools(
+                self.admission,
+                known,
+                &pinned.environment,
+                imitated.as_ref(),
+                submit,
+            ))
+            .await?;
         }
         Ok((imitated, warnings))
     }

@@ -76,10 +76,10 @@ impl ClusterSettings {
         self.value(keys::CONDA) == true
     }
 
-    /// Returns `true` if local nodes and rented VMs install Python packages with `uv`, which they do unless
-    /// `preparation.conda` is explicitly turned off.
-    pub fn local_packages(&self) -> bool {
-        self.conda() || !self.values.contains_key(keys::CONDA)
+    /// Returns `preparation.conda` and `preparation.containers`, each only if an operator has set it.
+    pub fn stated_preparation(&self) -> (Option<bool>, Option<bool>) {
+        let stated = |key| self.values.get(key).and_then(Value::as_bool);
+        (stated(keys::CONDA), stated(keys::CONTAINERS))
     }
 
     /// Returns `true` if nodes run commands in the container images that jobs name.
@@ -189,8 +189,7 @@ impl LiveSettings {
             conda: conda.unwrap_or(settings.conda()),
             containers: containers.unwrap_or(settings.containers()),
             log_limit_mib: settings.log_limit_mib(),
-            packages: matches!(pool, ProviderSettings::Local(_) | ProviderSettings::Rented(_))
-                && conda.unwrap_or(settings.local_packages()),
+            packages: false,
         });
         let stall_after = ToNode::StallAfter(Millis::seconds(settings.number(keys::STALL_AFTER)));
         for message in [message, stall_after] {

@@ -17,13 +17,13 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 use tidegate_admission::AdmissionConfig;
 use tidegate_admission::shares::{budgets, on_thread};
-use tidegate_api::BuildTool;
 use tidegate_controller::Controller;
 use tidegate_os::erased::erase;
 use tidegate_reconcile::{Services, storage};
 use tidegate_scheduler::Core;
 use tidegate_scheduler::Outcome;
 use tidegate_scheduler::access::{AccessRole, Act};
+use tidegate_scheduler::build_tools::BuildTools;
 use tidegate_scheduler::command::ClientCommand;
 use tidegate_scheduler::state::DEFAULT_WORKSPACE;
 use tokio::time::timeout;
@@ -46,7 +46,7 @@ pub(crate) struct App {
     /// The lowest ID for a Slurm job that this controller has not handed out.
     pub(crate) next_job_number: Mutex<u32>,
     /// The programs that build environments, as the last search on this machine has found them.
-    pub(crate) found_tools: Mutex<Option<Vec<BuildTool>>>,
+    pub(crate) found_tools: Mutex<Option<BuildTools>>,
     /// The URL for clients on this machine.
     pub(crate) url: String,
 }
@@ -68,6 +68,7 @@ impl App {
     ) -> App {
         let admission = AdmissionConfig {
             own_gpus: config.own_gpus.clone(),
+            local_tools: config.local_tools.clone(),
             outside: config.outside.clone(),
             data: config.data.clone(),
             file_limit: config.limits.blob,

@@ -5,8 +5,8 @@ use std::net::{IpAddr, SocketAddr};
 use std::path::PathBuf;
 use std::sync::Arc;
 use tidegate_admission::DataRules;
-use tidegate_api::BuildTool;
 use tidegate_oidc::SignInSettings;
+use tidegate_scheduler::build_tools::BuildTools;
 use tidegate_scheduler::gpu_record::GpuRecord;
 use tidegate_spec::OutsideAccess;
 use tidegate_transport::tls::ClusterCa;
@@ -32,7 +32,7 @@ pub struct GatewayConfig {
     pub program: PathBuf,
     /// A function that returns the build tools that local nodes have now, so that installing one later needs no
     /// restart.
-    pub local_tools: Arc<dyn Fn() -> Vec<BuildTool> + Send + Sync>,
+    pub local_tools: Arc<dyn Fn() -> BuildTools + Send + Sync>,
     /// Settings for the agents of machines that join, which the gateway passes on.
     pub machine_settings: serde_json::Value,
     /// The settings of the OpenID Connect issuer at which people sign in. `None` if there is none.
@@ -63,7 +63,7 @@ impl GatewayConfig {
             data: DataRules::default(),
             // This path refers to the running executable, even if its file has been replaced.
             program: PathBuf::from("/proc/self/exe"),
-            local_tools: Arc::new(Vec::new),
+            local_tools: Arc::new(BuildTools::default),
             machine_settings: serde_json::Value::Null,
             sign_in: None,
         }

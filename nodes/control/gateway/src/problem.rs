@@ -462,6 +462,9 @@ impl From<AdmissionError> for ApiError {
             AdmissionFault::MissingBlob(_) | AdmissionFault::DamagedFile(_) => {
                 ApiError::new(400, "missing-blob", "Content that the run needs is not stored", detail)
             }
+            AdmissionFault::Environment(tidegate_admission::UnusableEnvironment::Unknown { .. }) => {
+                ApiError::new(404, "unknown-environment", "There is no such environment", detail)
+            }
             AdmissionFault::Environment(_) => wrong("no-environment", "The environment cannot be built"),
             AdmissionFault::Image(_) => wrong("no-image", "The image cannot be used"),
             AdmissionFault::LocalCopy { .. } => {

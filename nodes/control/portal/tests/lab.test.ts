@@ -206,15 +206,6 @@ test("a session comes first and can be extended, and its shell outlasts a reload
   await lab.sh("tidegate run cancel seat");
 });
 
-test("the form and doctor name the setting without which machines install no packages", async () => {
-  const page = await lab.open("ann", "/start");
-  await page.getByText("tidegate config set preparation.conda true").waitFor();
-  assert.match(
-    await lab.sh("tidegate doctor || true"),
-    /notebooks +these pools install no Python packages.*: lab\n.*preparation.conda/,
-  );
-});
-
 test("a command gets the files of a home, and a session that is run again gets its own", async () => {
   const work = (name: string, options: string, script: string) =>
     lab.runAs(

@@ -14,7 +14,7 @@ from tidegate_mltable import read_table
 
 TABLES = ("training_data", "validation_data", "test_data")
 NO_PACKAGES = """AutoML cannot start with {python}: {error}.
-To have nodes install what it needs, give them `uv` and run `tidegate config set preparation.conda true`.
+To have nodes install what it needs, remove `environment` from the job.
 Or install these in a virtual environment, and name it in the server's file under `[environments]` as `automl = {{ venv = "PATH" }}`:
 pip install {packages}"""
 

@@ -35,6 +35,7 @@ pub mod stored_job;
 mod submission;
 mod supervision;
 pub mod trees;
+pub mod upgrade;
 pub mod waste;
 
 pub use access_log::AccessLog;

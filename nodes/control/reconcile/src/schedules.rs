@@ -176,6 +176,7 @@ async fn admit(app: &Services, schedule: &StoredSchedule, due: i64) -> Reconcile
     if let Some(name) = find_taken_name(app, &request).await? {
         return Err(invalid(format!("another run has the name {name}")));
     }
+    crate::upgrade::migrate_job(app, &schedule.key, &mut request.job).await?;
     let by = schedule.requester();
     let submissions = Submissions::of_stored(&app.admission, &schedule.definition.owner);
     Ok(admit_request(app, &by, &submissions, request, &String::new).await?.job)

@@ -37,7 +37,7 @@ type LoopBody = for<'a> fn(&'a Services, &'a LoopMonitor) -> LocalBoxFuture<'a, 
 /// The function that starts a loop of another crate.
 pub type OtherLoop = Box<dyn Fn() -> LocalBoxFuture<'static, ()>>;
 
-const ON_THE_LEADER: [(&str, LoopBody); 13] = [
+const ON_THE_LEADER: [(&str, LoopBody); 14] = [
     ("pipelines", |app, monitor| Box::pin(trees::lead(app, monitor))),
     ("output-checks", |app, monitor| Box::pin(trees::publishable::lead(app, monitor))),
     ("publishing", |app, monitor| Box::pin(trees::publish_outputs::lead(app, monitor))),
@@ -50,6 +50,7 @@ const ON_THE_LEADER: [(&str, LoopBody); 13] = [
     ("retention", |app, monitor| Box::pin(retention::lead(app, monitor))),
     ("homes", |app, monitor| Box::pin(homes::lead(app, monitor))),
     ("backups", |app, monitor| Box::pin(backups::lead(app, monitor))),
+    ("migrations", |app, monitor| Box::pin(crate::upgrade::lead(app, monitor))),
     ("deployments", |app, monitor| Box::pin(serving::lead::lead(app, monitor))),
 ];
 

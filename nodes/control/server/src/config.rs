@@ -59,10 +59,11 @@ pub struct ServerConfig {
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 #[serde(deny_unknown_fields, default)]
 pub struct PreparationTable {
-    /// Whether nodes create conda environments and install Python packages. If unset, local nodes install Python
-    /// packages when `uv` is found. Default: `false`.
+    /// Whether nodes create conda environments and install Python packages. If not, such jobs are refused.
+    /// Default: `true`.
     pub conda: Option<bool>,
-    /// Whether nodes run commands in container images. Default: `false`.
+    /// Whether nodes run commands in container images, and build Dockerfiles. If not, such jobs are refused.
+    /// Default: `true`.
     pub containers: Option<bool>,
     /// The program that creates conda environments. Default: `micromamba`, `mamba` or `conda` in `PATH`.
     pub conda_program: Option<PathBuf>,

@@ -35,8 +35,8 @@ pub struct MachinePreparation {
 impl MachinePreparation {
     fn of(config: &ServerConfig) -> MachinePreparation {
         MachinePreparation {
-            conda: config.preparation.conda.unwrap_or_default(),
-            containers: config.preparation.containers.unwrap_or_default(),
+            conda: config.preparation.conda.unwrap_or(true),
+            containers: config.preparation.containers.unwrap_or(true),
             limit_mib: config.preparation.limit_mib,
             shared_folder: config.preparation.shared_folder.clone(),
             outside: config.outside,

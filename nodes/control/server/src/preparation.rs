@@ -2,8 +2,8 @@
 
 use crate::config::{PreparationTable, ServerConfig};
 use std::path::PathBuf;
-use tidegate_api::BuildTool;
-use tidegate_os::search_path::{CONDA_PROGRAMS, CONTAINER_PROGRAMS, find_program, find_tool, find_uv};
+use tidegate_os::search_path::{CONTAINER_PROGRAMS, find_program, find_uv};
+use tidegate_scheduler::build_tools::BuildTools;
 use tidegate_spec::OutsideAccess;
 use tidegate_worker::PreparationSettings;
 
@@ -32,8 +32,8 @@ impl ServerConfig {
             shared_folder,
         } = self.preparation.clone();
         PreparationSettings {
-            conda: conda.unwrap_or_default(),
-            containers: containers.unwrap_or_default(),
+            conda: conda.unwrap_or(true),
+            containers: containers.unwrap_or(true),
             conda_program,
             container_program,
             limit_mib,
@@ -43,14 +43,8 @@ impl ServerConfig {
     }
 
     /// Returns the kinds of build tools that local nodes find on this machine.
-    pub(crate) fn tools(&self) -> Vec<BuildTool> {
-        let table = &self.preparation;
-        let found = [
-            (BuildTool::Uv, find_uv(self.workers.uv.as_deref())),
-            (BuildTool::Conda, find_tool(table.conda_program.as_deref(), &CONDA_PROGRAMS)),
-            (BuildTool::Containers, find_tool(table.container_program.as_deref(), &CONTAINER_PROGRAMS)),
-        ];
-        found.into_iter().filter_map(|(tool, path)| path.map(|_| tool)).collect()
+    pub(crate) fn tools(&self) -> BuildTools {
+        self.preparation().find_tools(self.workers.uv.as_deref())
     }
 
     /// Returns notes for a user who starts a server here, about the programs that the configuration needs and that are
@@ -87,7 +81,7 @@ impl ServerConfig {
             }
             if is_on == Some(true) && named.is_none() && !programs.iter().any(|program| is_here(program)) {
                 notes.push(format!(
-                    "`preparation.{key}` is on, but this machine has none of {}: runs that need one fail here",
+                    "`preparation.{key}` is on, but this machine has none of {}: runs that need one are refused here",
                     programs.join(", ")
                 ));
             }
@@ -115,7 +109,7 @@ mod tests {
              [preparation]\nconda = true\nlimit_mib = 5\nconda_program = \"bin/mamba\"\n",
         );
         let settings = config.preparation();
-        assert!(settings.conda && !settings.containers && !settings.outside.allowed);
+        assert!(settings.conda && settings.containers && !settings.outside.allowed);
         assert_eq!(settings.limit_mib, Some(5));
         assert!(settings.conda_program.unwrap().is_absolute());
         assert_eq!(settings.outside.mirror("https://h/x").as_deref(), Some("/srv/x"));

@@ -93,6 +93,7 @@ impl ExploredCase {
             machine,
             partitions: take_partitions(words)?,
             begin_after: words.take_number("begin").unwrap_or(0),
+            has_image: words.take_flag("image"),
             uneven: UnevenWords {
                 gpu_milli: words.take_number("milli").filter(|milli| *milli < WHOLE),
                 amounts: [words.take_number("cpus"), words.take_number("memory")],
@@ -128,6 +129,9 @@ impl ExploredCase {
             submission.adopt_parent(&earlier);
             if submission.job.user != CLUSTER_OWNER {
                 submission.job.suitable = submission.job.suitable - self.cluster.for_owners;
+            }
+            if submission.has_image {
+                submission.job.suitable = submission.job.suitable - self.cluster.without_engine;
             }
 
             // Only machines have the names by which a partition chooses them.

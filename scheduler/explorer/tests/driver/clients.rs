@@ -13,6 +13,7 @@ use tidegate_scheduler::allowance::{Allowance, Budget, Period};
 use tidegate_scheduler::booking::{
     BookedResources, Booking, BookingCommand, BookingHolder, BookingWindow, PersonalBookingLimits,
 };
+use tidegate_scheduler::build_tools::BuildTools;
 use tidegate_scheduler::command::{ClientCommand, RunLimits, RunSelector, Submit};
 use tidegate_scheduler::ids::{ContentId, DEFAULT_WORKSPACE};
 use tidegate_scheduler::job::Elasticity;
@@ -166,6 +167,9 @@ impl<'a> CaseDriver<'a> {
         submit.settings.begin =
             (submission.begin_after > 0).then(|| to_wall(self.cluster.now + submission.begin_after));
         submit.settings.gpus.is_uniform = tiny.needs_one_model;
+        if submission.has_image {
+            submit.settings.build_tools = BuildTools::CONTAINERS;
+        }
         submit.settings.machines.is_distinct = tiny.needs_distinct_nodes;
         submit.settings.machines.only.extend(submission.machine.map(name_machine));
         let partitions = submission.partitions.iter().flatten().map(|at| PARTITION_NAMES[*at].to_owned());

@@ -6,6 +6,7 @@ use crate::spec::amounts::{SHARE_OF_GPU, WHOLE};
 use crate::spec::cluster::{PoolAccess, TinyBackfill, TinyOrder};
 use crate::spec::gpu_set::GpuSet;
 use tidegate_scheduler::Outcome;
+use tidegate_scheduler::build_tools::BuildTools;
 use tidegate_scheduler::command::{ClientCommand, Command, Observation, PoolSettings, QueueOrder};
 use tidegate_scheduler::gpu_record::{GpuHealth, GpuRecord};
 use tidegate_scheduler::ids::{ContentId, DEFAULT_WORKSPACE, NodeId};
@@ -162,6 +163,10 @@ impl CaseDriver<'_> {
             if nodes.contains(GpuSet::host_of(node)) {
                 reports.insert(0, Command::Observed(Observation::IsolationReported { node: id, isolation }));
             }
+        }
+        if self.cluster.without_engine.contains(GpuSet::host_of(node)) {
+            let missing = BuildTools::CONTAINERS;
+            reports.insert(0, Command::Observed(Observation::ToolsReported { node: id, missing }));
         }
         self.apply(reports);
     }

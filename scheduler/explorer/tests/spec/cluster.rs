@@ -28,6 +28,8 @@ pub(crate) struct TinyCluster {
     pub(crate) for_one_user: GpuSet,
     /// Those of the nodes that take only the cluster's owners.
     pub(crate) for_owners: GpuSet,
+    /// Those of the machines that cannot build images.
+    pub(crate) without_engine: GpuSet,
     pub(crate) teams: [TeamQuota; TEAMS],
     pub(crate) user_quota: UserQuota,
     /// The workspace's limit on running members.

@@ -85,6 +85,8 @@ pub enum MoveObstacle {
     Limits,
     /// A run quota would keep the run from starting in the pool.
     Quota,
+    /// The pool's VMs lack a tool that the run's environment needs.
+    BuildTools,
 }
 
 /// The nodes of another pool for which a run moves there.
@@ -252,6 +254,9 @@ impl<'a> RunMoves<'a> {
         }
         if demand.require != 0 && !state.machines().has_pool(to) && !state.matches_vms(to, id) {
             return Err(MoveObstacle::Labels);
+        }
+        if state.lacks_tools_for(pool, id) {
+            return Err(MoveObstacle::BuildTools);
         }
         if !state.meets_limits_of(id, to) {
             return Err(MoveObstacle::Limits);

@@ -459,6 +459,7 @@ fn describe_asset(AssetCommand { key, change, .. }: &AssetCommand) -> Descriptio
         AssetChange::Label { labels, .. } => {
             ("label", Some(labels.keys().cloned().collect::<Vec<_>>().join(", ")))
         }
+        AssetChange::Migrate { .. } => ("migrate", None),
         AssetChange::Rename { to } => ("rename", Some(to.clone())),
         AssetChange::Delete { .. } => ("delete", None),
     };

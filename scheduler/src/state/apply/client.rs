@@ -437,6 +437,10 @@ impl State {
         if predicted.is_some() && !self.predicts_run_times(id) {
             self.drop_predictions(id, context);
         }
+        if let Some(pool) = self.pools.get_mut(&id) {
+            pool.missing_tools = Default::default();
+            pool.predates_upgrade = false;
+        }
         self.count_machine_nodes(id, context);
         context.touch(IndexUpdate::Pool(id));
         self.record_pool(&settings, context);

@@ -83,7 +83,11 @@ impl State {
             }
             let had_lapses = self.has_reached(migration::ENDING_RIGHTS);
             let had_variants = self.has_reached(migration::GPU_VARIANTS);
+            let had_defaults = self.has_reached(migration::CHANGED_DEFAULTS);
             self.version = to;
+            if !had_defaults && self.has_reached(migration::CHANGED_DEFAULTS) {
+                self.mark_upgrade();
+            }
             if !had_lapses && self.has_reached(migration::ENDING_RIGHTS) {
                 self.users.count_all_from(self.wall);
             }
@@ -93,6 +97,15 @@ impl State {
             }
         }
         fits
+    }
+
+    fn mark_upgrade(&mut self) {
+        for id in Vec::from_iter(self.pools.iter().map(|(id, _)| id)) {
+            if let Some(pool) = self.pools.get_mut(&id) {
+                pool.predates_upgrade = true;
+            }
+        }
+        self.assets.mark_upgrade();
     }
 
     /// Initialises `last_end` of every pool. Earlier versions did not record it, so the current time is the safe choice.

@@ -41,6 +41,9 @@ impl State {
         if needs_machine && !self.machines.has_pool(to) && !self.matches_vms(to, id) {
             return None;
         }
+        if self.lacks_tools_for(pool, id) {
+            return None;
+        }
         if !self.may_choose_pool(to) || pool.workspace != workspace || !pool.can_hold(&run.need) {
             return None;
         }

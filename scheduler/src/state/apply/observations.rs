@@ -62,6 +62,7 @@ impl State {
             Observation::IsolationReported { node, isolation } => {
                 self.set_isolation(*node, *isolation, context)
             }
+            Observation::ToolsReported { node, missing } => self.on_tools_reported(*node, *missing, context),
             Observation::Outage { span } => self.book_outage(*span),
             Observation::Stalls { node, stalls } => self.on_stalls_reported(*node, stalls, context),
             Observation::NodeLost { node } => self.on_node_lost(*node, context),

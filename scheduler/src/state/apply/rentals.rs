@@ -4,6 +4,7 @@ use super::client::CommandReply;
 use super::machines::check_labels;
 use super::{ApplyContext, IndexUpdate, State};
 use crate::allowance::Allowance;
+use crate::build_tools::BuildTools;
 use crate::command::{AccountTerms, CloudLimit, Outcome, PoolSettings, QuotaKey, RentalCommand, RentalTerms};
 use crate::ids::{ContentId, NodeId, PoolId};
 use crate::limits::agreed;
@@ -69,6 +70,7 @@ impl State {
                     known.image_failure = None;
                     known.failed_boots = 0;
                     context.touch(IndexUpdate::Pool(*pool));
+                    self.set_missing_tools(*pool, BuildTools::NONE, context);
                 }
             }
             RentalCommand::Forget { node } => {
@@ -95,8 +97,10 @@ impl State {
         let account = self.rentals.accounts.entry(name.to_owned()).or_default();
         let location = if account.meter.vms > 0 { &account.terms.location } else { &config.location }.clone();
         account.terms = AccountTerms { location, ..config.clone() };
-        for (pool, _) in self.rentals.pools.iter() {
+        for pool in Vec::from_iter(self.rentals.pools.iter().map(|(pool, _)| pool)) {
             context.touch(IndexUpdate::Pool(pool));
+            // The account's settings choose the image of serverless pools.
+            self.set_missing_tools(pool, BuildTools::NONE, context);
         }
     }
 

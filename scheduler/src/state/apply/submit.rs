@@ -110,6 +110,7 @@ impl State {
         }
         let (pool_id, suitable_pools) =
             if has_pool { self.choose_pool(workspace, submit, context)? } else { (PoolId::NONE, Vec::new()) };
+        self.check_build_tools(pool_id, submit)?;
         let ruled = self.admit_to_pool(pool_id, submit, kind)?;
         let submit = ruled.as_ref().unwrap_or(submit);
         // A partition has added its machines to the requirements.

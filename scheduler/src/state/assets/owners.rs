@@ -154,6 +154,7 @@ fn is_open_to_all(kind: AssetKind, change: &AssetChange) -> bool {
         }
         AssetChange::Label { .. }
         | AssetChange::Move { .. }
+        | AssetChange::Migrate { .. }
         | AssetChange::Rename { .. }
         | AssetChange::Delete { .. } => false,
     }

@@ -93,6 +93,7 @@ layout!(JobSettings always { owner, keep_until, require, survives_silence } then
     min_agent_protocol if *min_agent_protocol != 0,
     partitions if partitions.is_some(),
     scratch if !scratch.is_empty(),
+    build_tools if !build_tools.is_empty(),
 });
 
 layout!(PoolOptions always { fallback_after, rules, classes, gpus, yield_after, defragments } then {

@@ -22,7 +22,10 @@ pub(super) fn may_refuse(AssetCommand { key, expected, change }: &AssetCommand, 
             AssetChange::Rename { to } => is_unknown || assets.find(&renamed(key, to)).is_some(),
             AssetChange::Create { .. } => is_full || known.is_some() || !key.kind.is_registry,
             AssetChange::Append { .. } => is_full || is_unknown,
-            AssetChange::Label { .. } | AssetChange::Move { .. } | AssetChange::Delete { .. } => is_unknown,
+            AssetChange::Label { .. }
+            | AssetChange::Move { .. }
+            | AssetChange::Migrate { .. }
+            | AssetChange::Delete { .. } => is_unknown,
         }
 }
 
@@ -54,6 +57,7 @@ pub(super) fn is_done(
             };
             found.is_some_and(|found| labels.iter().all(|(key, value)| found.get(key) == value.as_ref()))
         }
+        AssetChange::Migrate { .. } => unreachable!("no simulated client migrates an asset"),
         AssetChange::Rename { .. } => after.assets().find(key).is_none(),
         AssetChange::Delete { version: None } => now.is_none(),
         AssetChange::Delete { .. } if key.kind.is_registry => now.is_some(),

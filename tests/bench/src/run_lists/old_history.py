@@ -51,7 +51,7 @@ class Server:
             {
                 "name": f"run-{number}",
                 "experiment": f"e{number % EXPERIMENTS}",
-                "job": {"command": f"train {number}", "environment": "azureml:any", "compute": self.pool},
+                "job": {"command": f"train {number}", "compute": self.pool},
             }
             for number in numbers
         ]

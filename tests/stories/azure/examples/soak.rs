@@ -18,7 +18,7 @@ fn every_example_pool_can_execute_runs() -> Result<()> {
             continue;
         }
         let name = pool["name"].as_str().context("the pool has no name")?;
-        let job = format!("command: echo on {name}\nenvironment: azureml:any\ncompute: azureml:{name}\n");
+        let job = format!("command: echo on {name}\ncompute: azureml:{name}\n");
         let ended = cluster.tidegate(["submit", &cluster.job(&job)?, "--stream"])?.succeeded()?;
         // A run that lost its node prints the line again.
         let line = format!("on {name}");

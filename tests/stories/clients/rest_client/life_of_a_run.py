@@ -20,7 +20,7 @@ for digest in missing.sync(client=client, body=MissingBlobs(digests=list(blobs))
 
 job = Job(
     command="python3 train.py ${{inputs.epochs}} ${{outputs.model}}",
-    environment="azureml:any",
+    environment="host",
     code=code,
     inputs=JobInputs.from_dict({"epochs": 3}),
     outputs=JobOutputs.from_dict({"model": {"type": "uri_folder"}}),

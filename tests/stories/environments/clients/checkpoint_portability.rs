@@ -36,8 +36,8 @@ fn training_resumes_from_its_checkpoint_in_another_kind_of_environment() -> Resu
     podman.make_python_image(IMAGE, &uv.with_file_name("python"))?;
     let kinds = [
         (format!("workers.uv = {uv:?}\nenvironments.{IMAGE:?}.packages = []\n"), "built by uv", "in venv."),
-        ("preparation.containers = true\n".to_owned(), "localhost/python:3@sha256:", "in python."),
-        (String::new(), "the host's own programs", "in ."),
+        (String::new(), "localhost/python:3@sha256:", "in python."),
+        (format!("environments.{IMAGE:?}.venv = '/usr'\n"), ": /usr", "in venv."),
     ];
     let mut cluster = podman.server(&format!("outside = false\n{}", kinds[0].0))?.up()?;
     submit(&cluster, "stages", true)?;
@@ -92,7 +92,7 @@ fn a_directory_of_the_project_is_the_checkpoint_directory_in_a_container() -> Re
     let test = "a_directory_of_the_project_is_the_checkpoint_directory_in_a_container";
     let Some(podman) = Podman::new(test)? else { return Ok(()) };
     podman.make_image("localhost/plain:1", "plain")?;
-    let cluster = podman.server("outside = false\npreparation.containers = true\n")?.up()?;
+    let cluster = podman.server("outside = false\n")?.up()?;
     let command = "if [ -e saved/place ]; then [ $(cat saved/place) = $(pwd -P) ] && cat /marker; exit; fi; \
                    mkdir draft && pwd -P > draft/place && busybox rmdir saved && busybox mv draft saved; exit 1";
     let keys = json!({"checkpoint_dir": "saved", "retries": 1});

@@ -21,7 +21,7 @@ fn leadership_moves_if_outputs_do_not_fit_on_the_leaders_disk() -> Result<()> {
     replicas.disk(leader.at)?.resize(MIB)?;
     let job = replicas.home().path().join("large.yml");
     let command = "mkdir -p outputs && head -c 200000000 /dev/zero > outputs/large";
-    std::fs::write(&job, format!("command: {command}\nenvironment: azureml:any\ncompute: busy\n"))?;
+    std::fs::write(&job, format!("command: {command}\ncompute: busy\n"))?;
     let job = job.to_str().context("the path of the temporary directory is not valid UTF-8")?;
     replicas.tidegate(leader.at, &["submit", job, "--name", "large", "--wait"])?.succeeded()?;
     assert_ne!(replicas.leader()?.at, leader.at, "a controller with enough disk space must lead");

@@ -30,7 +30,7 @@ fn the_log_of_a_lost_attempt_misses_at_most_its_last_seconds() -> Result<()> {
     let counted = folder.join("counted");
     let job = folder.join("job.yml");
     let command = COUNT.replace("$1", &counted.display().to_string());
-    fs::write(&job, format!("command: |\n  {command}\nenvironment: azureml:any\ncompute: azureml:busy\n"))?;
+    fs::write(&job, format!("command: |\n  {command}\ncompute: azureml:busy\n"))?;
     replicas.tidegate(0, &["submit", &job.display().to_string(), "--name", "count"])?.succeeded()?;
     let printed = || Ok(fs::read_to_string(&counted).unwrap_or_default());
     wait::until_value("the run to print", printed, |text| text.lines().count() > MAX_LOST + 1)?;

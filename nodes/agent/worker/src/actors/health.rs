@@ -47,6 +47,7 @@ impl AgentActor {
     pub(super) fn watch_health(&self, agent: Addr<AgentActor>) {
         let checks = self.checks.clone();
         let operator = self.operator_check.clone();
+        let preparer = self.preparer.clone();
         let pause = if self.is_machine { RECHECK } else { LOCAL_RECHECK };
         actix::spawn(async move {
             if let Some(check) = operator {
@@ -57,6 +58,7 @@ impl AgentActor {
                 let mut checks = checks.lock().await;
                 let interval = if checks.gpu.is_suspect() { RECHECK } else { INTERVAL };
                 if checks.last.is_none_or(|(at, has_failed)| has_failed || at.elapsed() >= interval) {
+                    preparer.environments.probe_venv().await;
                     agent.do_send(AgentEvent::Checked { problem: checks.run(None).await });
                 }
                 drop(checks);
@@ -144,10 +146,15 @@ impl AgentActor {
         }
     }
 
-    /// Reports the node's GPUs, isolation and health to the leader, with the wall clock, from which the leader detects clock skew.
+    /// Reports the node's GPUs, isolation, tools and health to the leader, with the wall clock, from which the leader detects clock skew.
     pub(super) fn report_health(&self, clock: WallMicros) {
         self.report_gpus();
         self.send_to_leader(FromNode::Say(FromWorker::Isolation(self.preparer.tenants.isolation())));
+        // The setup command may be about to install a tool.
+        if self.setup.borrow().problem().is_none() {
+            let missing = self.preparer.environments.list_missing_tools();
+            self.send_to_leader(FromNode::Say(FromWorker::MissingTools(missing)));
+        }
         // Report a refused attempt as a health problem: the refusal uses up no retry if the leader knows of the problem
         // before the attempt's result.
         let refusal = || self.refused.first().map(|(_, problem)| problem.clone());

@@ -7,6 +7,7 @@ use actix::{
     Actor, ActorFutureExt, Addr, AsyncContext, Context, Handler, Message, MessageResult, WrapFuture,
 };
 use tidegate_transport::{close::CloseCode, endpoint::Endpoint, link::Link};
+use tidegate_types::build_tools::BUILD_TOOLS_PROTOCOL;
 use tidegate_types::isolation::ISOLATION_PROTOCOL;
 use tidegate_types::message::{FromWorker, OUTLOOK_PROTOCOL};
 use tidegate_wire::bulk::TUNNEL_PROTOCOL;
@@ -365,6 +366,7 @@ impl Handler<SendToLeader> for ControllerLinksActor {
             FromNode::Names(_) => TAKEOVER_PROTOCOL,
             FromNode::Say(FromWorker::Outlook { .. }) => OUTLOOK_PROTOCOL,
             FromNode::Say(FromWorker::Isolation(_)) => ISOLATION_PROTOCOL,
+            FromNode::Say(FromWorker::MissingTools(_)) => BUILD_TOOLS_PROTOCOL,
             _ => 0,
         };
         if self.open.get(&link).map_or(0, |(_, open)| open.protocol()) < needed {

@@ -8,8 +8,6 @@ use tidegate_wire::node::NodeConfiguration;
 pub(crate) struct LiveConfig {
     pub(crate) environments: BTreeMap<String, MappedEnvironment>,
     pub(crate) conda: bool,
-    /// Whether environments that need only `uv` are built, even if `conda` is off.
-    pub(crate) packages: bool,
     pub(crate) containers: bool,
     pub(crate) log_limit_bytes: u64,
 }
@@ -19,7 +17,6 @@ impl LiveConfig {
         LiveConfig {
             environments: file.environments.clone(),
             conda: file.preparation.conda,
-            packages: false,
             containers: file.preparation.containers,
             log_limit_bytes: file.log_limit_mib << 20,
         }
@@ -42,8 +39,7 @@ impl LiveConfig {
         let log_limit_bytes = from_leader.log_limit_mib.unwrap_or(limit) << 20;
         Ok(LiveConfig {
             environments,
-            conda: from_leader.conda,
-            packages: from_leader.packages,
+            conda: from_leader.conda || from_leader.packages,
             containers: from_leader.containers,
             log_limit_bytes,
         })

@@ -15,6 +15,7 @@ use tidegate_os::closed_folders::remove_folder;
 use tidegate_remote::{RCLONE_VERSION, RemoteAccess, find_rclone};
 use tidegate_spec::{CommandJob, DataKind, InputMode, OutputMode, RemoteData, RemotePath};
 use tidegate_store::Digest;
+use tidegate_types::build_tools::BuildTools;
 use tidegate_types::{
     ids::{ContentId, Fence},
     message::{Assignment, End},
@@ -201,7 +202,9 @@ pub(crate) async fn ensure_rclone(preparer: &Preparer, log: &PreparationLog) -> 
     let refuse = |why: &str| End::CannotStart {
         reason: format!("{missing}: install it on the node, which cannot fetch it itself: {why}"),
     };
-    if !preparer.environments.live().conda {
+    if !preparer.environments.live().conda
+        || preparer.environments.list_missing_tools().overlaps(BuildTools::CONDA)
+    {
         return Err(refuse(
             "it builds no conda environments; on rented VMs, let the pool's `tidegate.setup` install it",
         ));

@@ -14,8 +14,6 @@ use tidegate_wire::run_text::HOST_PROGRAMS;
 pub(crate) struct ChosenEnvironment {
     /// What users are shown as the run's environment.
     pub(crate) name: String,
-    /// A note for the user.
-    pub(crate) note: Option<String>,
     /// The folder whose `bin` comes first on the `PATH`: a virtual or a conda environment.
     pub(crate) venv: Option<PathBuf>,
     /// The environment that the job names by its path. The agent may be root, so only the run's own process looks into it.
@@ -31,8 +29,8 @@ pub(crate) struct ChosenEnvironment {
 }
 
 impl ChosenEnvironment {
-    pub(super) fn host(note: Option<String>) -> Self {
-        Self { name: HOST_PROGRAMS.to_owned(), note, ..Self::default() }
+    pub(super) fn host() -> Self {
+        Self { name: HOST_PROGRAMS.to_owned(), ..Self::default() }
     }
 
     /// Creates a `ChosenEnvironment` for a virtual environment from the node's table of environments.

@@ -14,7 +14,7 @@ use tidegate_os::{
 use tidegate_spec::{
     CondaFile, EnvironmentRef, InlineEnvironment, OutsideForbidden, PythonProject, azure_environment,
 };
-use tidegate_types::message::End;
+use tidegate_types::{build_tools::BuildTools, message::End};
 
 use super::{
     BuildError, ChosenEnvironment, EnvironmentUser, NodeEnvironments, activation,
@@ -45,51 +45,49 @@ impl NodeEnvironments {
         requester: EnvironmentUser<'_>,
         again: Option<&str>,
     ) -> Result<ChosenEnvironment, End> {
+        self.check_tools(wanted)?;
         let name = &display_name(wanted);
         let EnvironmentRef::Inline(environment) = wanted else {
             let found = azure_packages(wanted).ok_or_else(|| {
                 refuse(format!(
-                    "no environment {name} is known: `tidegate environment apply` registers one, and `environments` in the server's \
-                     file maps a name to packages"
+                    "no environment {name} is known: `tidegate environment apply` registers one, `environments` in the server's \
+                     file maps a name to packages, and the environment `host` has the machine's own"
                 ))
             })?;
             return self.make_python(wanted, found, None, requester, again).await;
         };
-        let of_image = environment.image.as_deref();
-        let image = of_image.or(environment.build.as_ref().map(|_| "of its Dockerfile"));
-        let runs_in_image = image.is_some() && self.live().containers;
-        let python = match self.read(name, environment)? {
-            None if !runs_in_image && self.live().conda => azure_packages(wanted),
-            python => python,
+        let python = self.read(name, environment)?;
+        let image = if environment.has_image() {
+            Some(self.images.prepare(environment, requester).await?)
+        } else {
+            None
         };
-        let prepared =
-            if runs_in_image { Some(self.images.prepare(environment, requester).await?) } else { None };
-        let mut chosen = match (python, image) {
-            (Some(python), _) => {
-                self.make_python(wanted, python, prepared.as_ref(), requester, again).await?
-            }
-            (None, Some(image)) if !runs_in_image => {
-                return Err(refuse(format!(
-                    "the job runs in the image {image}, but this node runs no containers: allow them with `tidegate config \
-                     set preparation.containers true`, or map the image to packages under `environments`"
-                )));
-            }
-            (None, _) => ChosenEnvironment::default(),
+        let mut chosen = match python {
+            Some(python) => self.make_python(wanted, python, image.as_ref(), requester, again).await?,
+            None => ChosenEnvironment::default(),
         };
-        match (prepared, image) {
-            (Some(prepared), _) => {
-                let separator = if chosen.name.is_empty() { "" } else { ", with " };
-                chosen.name = format!("{}{separator}{}", prepared.name, chosen.name);
-                chosen.image = Some(prepared);
-            }
-            (None, Some(image)) => {
-                chosen.note = Some(format!(
-                    "the image {image} is not used, since this node runs no containers: only the packages of its environment are"
-                ));
-            }
-            (None, None) => {}
+        if let Some(image) = image {
+            let separator = if chosen.name.is_empty() { "" } else { ", with " };
+            chosen.name = format!("{}{separator}{}", image.name, chosen.name);
+            chosen.image = Some(image);
         }
         Ok(chosen)
+    }
+
+    /// Fails unless this node may build `wanted`, and has the tools. Only a probe shows whether `venv` can do it.
+    fn check_tools(&self, wanted: &EnvironmentRef) -> Result<(), End> {
+        let (needed, live) = (wanted.list_build_tools(), self.live());
+        let missing = needed.without(self.find_tools()).without(BuildTools::PIP);
+        let why = if needed.overlaps(BuildTools::CONTAINERS) && !live.containers {
+            "has an image, and `preparation.containers` is off for this node".to_owned()
+        } else if !needed.without(BuildTools::CONTAINERS).is_empty() && !live.conda {
+            "has packages, and `preparation.conda` is off for this node".to_owned()
+        } else if !missing.is_empty() {
+            format!("needs {missing}, which this node lacks; install that there")
+        } else {
+            return Ok(());
+        };
+        Err(refuse(format!("its environment {why}; the environment `host` has the machine's own packages")))
     }
 
     fn read(&self, name: &str, environment: &InlineEnvironment) -> Result<Option<Recipe>, End> {
@@ -132,32 +130,22 @@ impl NodeEnvironments {
         again: Option<&str>,
     ) -> Result<ChosenEnvironment, End> {
         let name = &display_name(wanted);
-        if !self.can_install_packages(wanted) {
-            return Err(refuse(format!(
-                "the environment `{name}` has packages, but this node does not install them: the cluster's owner allows that with \
-                 `tidegate config set preparation.conda true`"
-            )));
-        }
         let mut chosen = ChosenEnvironment::default();
-        let needs_venv = self.needs_venv(wanted);
+        let tools = self.find_tools();
+        let needs_venv = !tools.overlaps(BuildTools::PYTHONS);
         let uv = self.uv_program();
         let conda = self.conda_program();
-        if (needs_venv || uv.is_none() && conda.is_some())
+        // A project that needs uv has been refused by now, so this one is only a list of packages.
+        if !tools.overlaps(BuildTools::UV)
             && let Some(content) = project::as_conda_file(&recipe)
         {
             recipe.content = Described::Conda(content);
-            chosen.note = Some(
-                "this node has no uv, so pip has installed only the `dependencies` of the project".to_owned(),
-            );
         }
         if needs_venv {
-            match self.find_venv_python(&recipe, requester).await {
-                Ok(python) => recipe.venv_python = Some(python),
-                Err(why) => {
-                    let note = format!("this node has no uv, and {why}: the host's own programs are used");
-                    return Ok(ChosenEnvironment::host(Some(note)));
-                }
-            }
+            let python = self.find_venv_python(&recipe, requester).await;
+            let unusable =
+                |why| refuse(format!("its environment cannot be built: this node has no uv, and {why}"));
+            recipe.venv_python = Some(python.map_err(unusable)?);
         }
         if matches!(&recipe.content, Described::Conda(content) if content.without_conda().is_none()) {
             recipe.cuda = self.detect_cuda().await.to_owned();

@@ -4,29 +4,44 @@ use std::{path::PathBuf, process::Command, time::Duration};
 
 use tidegate_os::{
     command::{CommandResponseBody, run_with_timeout},
-    env_vars,
-    search_path::{CONDA_PROGRAMS, find_program, find_tool, find_uv},
+    env_vars, locked,
+    search_path::{CONDA_PROGRAMS, find_tool, find_uv},
 };
-use tidegate_spec::EnvironmentRef;
+use tidegate_types::build_tools::BuildTools;
 
 use super::NodeEnvironments;
 use crate::threads::spawn_blocking;
 
-const NVIDIA_SMI: Duration = Duration::from_secs(15);
+const PROBE_TIMEOUT: Duration = Duration::from_secs(15);
 /// The placeholder for the CUDA version of a driver that does not report one. Conda then detects the version by itself.
 pub(super) const UNKNOWN_CUDA: &str = "unknown";
 
 impl NodeEnvironments {
-    pub(super) fn can_install_packages(&self, wanted: &EnvironmentRef) -> bool {
-        let live = self.live();
-        let has_installer = || wanted.allows_venv() || find_uv(self.uv.as_deref()).is_some();
-        live.conda || (live.packages && wanted.needs_only_uv() && has_installer())
+    /// Searches this node for the programs that build environments.
+    pub(super) fn find_tools(&self) -> BuildTools {
+        self.settings.find_tools(self.uv.as_deref())
     }
 
-    /// Returns `true` if `wanted` is built with `venv` and pip, because the node has no better tool.
-    pub(super) fn needs_venv(&self, wanted: &EnvironmentRef) -> bool {
-        let has_conda = || find_tool(self.settings.conda_program.as_deref(), &CONDA_PROGRAMS).is_some();
-        wanted.allows_venv() && find_uv(self.uv.as_deref()).is_none() && !(self.live().conda && has_conda())
+    /// Returns the tools that the node reports as missing.
+    pub(crate) fn list_missing_tools(&self) -> BuildTools {
+        let missing = BuildTools::ALL.without(self.find_tools());
+        if *locked(&self.has_venv) == Some(false) { missing } else { missing.without(BuildTools::PIP) }
+    }
+
+    /// Tests whether the machine's Python can install packages, unless that is known or a better tool does it.
+    pub(crate) async fn probe_venv(&self) {
+        if *locked(&self.has_venv) == Some(true) || self.find_tools().overlaps(BuildTools::PIP) {
+            return;
+        }
+        let probe = || {
+            run_with_timeout(
+                Command::new("python3").args(["-I", "-c", "import ensurepip, venv"]),
+                PROBE_TIMEOUT,
+            )
+        };
+        let works =
+            matches!(spawn_blocking(probe).await, Ok(Ok(CommandResponseBody { succeeded: true, .. })));
+        *locked(&self.has_venv) = Some(works);
     }
 
     pub(super) fn uv_program(&self) -> Option<PathBuf> {
@@ -34,11 +49,7 @@ impl NodeEnvironments {
     }
 
     pub(super) fn conda_program(&self) -> Option<PathBuf> {
-        self.settings
-            .conda_program
-            .clone()
-            .or_else(|| find_program(&CONDA_PROGRAMS))
-            .filter(|_| self.live().conda)
+        find_tool(self.settings.conda_program.as_deref(), &CONDA_PROGRAMS)
     }
 
     /// Returns the CUDA version for conda packages: that of the driver if runs see GPUs, and otherwise an empty string.
@@ -61,7 +72,7 @@ impl NodeEnvironments {
 }
 
 fn query_driver() -> String {
-    match run_with_timeout(&mut Command::new("nvidia-smi"), NVIDIA_SMI) {
+    match run_with_timeout(&mut Command::new("nvidia-smi"), PROBE_TIMEOUT) {
         Ok(CommandResponseBody { succeeded: true, text: Some(text) }) => {
             cuda_version(&text).unwrap_or(UNKNOWN_CUDA).to_owned()
         }

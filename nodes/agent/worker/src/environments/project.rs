@@ -28,9 +28,6 @@ pub(super) const KEEP_SETTINGS: &str =
 const MAX_FOLDERS: usize = 2000;
 /// A shell script that installs the project's own packages, and then executes the command. Its arguments are `uv`, the
 /// settings, Python, the projects' directories, `--`, and the command.
-///
-/// A package that cannot be built does not end the run: some backends need the repository itself, which is not
-/// uploaded, and the command may not import the package.
 const INSTALL: &str = r#"
 install_all() {
   eval "$TIDEGATE_PROJECT_SETTINGS"
@@ -38,11 +35,11 @@ install_all() {
   shift 3
   while [ "$1" != -- ]; do
     "$uv" pip install --quiet --no-deps --no-sources --directory "$settings" --python "$python" --editable "$1" ||
-      echo "tidegate: the project's own package cannot be installed, so the command starts without it"
+      { echo "tidegate: the project's own package cannot be installed; to run without it, set tool.uv.package = false"; exit 1; }
     shift
   done
 }
-(install_all "$@") >&2
+(install_all "$@") >&2 || exit
 unset TIDEGATE_PROJECT_SETTINGS
 while [ "$1" != -- ]; do shift; done
 shift
@@ -216,6 +213,25 @@ impl OwnPackage {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn the_command_starts_only_if_the_own_package_is_installed() {
+        for (uv, expected) in [("true", "started\n"), ("false", "")] {
+            let package = OwnPackage {
+                names: Vec::new(),
+                uv: uv.into(),
+                settings: "/".into(),
+                variables: String::new(),
+            };
+            let (args, _) = package.installer("sh", &["/code".into()], Path::new("/venv"));
+            let ran = std::process::Command::new(&args[0])
+                .args(&args[1..])
+                .args(["echo", "started"])
+                .output()
+                .unwrap();
+            assert_eq!((ran.stdout, ran.status.success()), (expected.into(), !expected.is_empty()));
+        }
+    }
 
     #[test]
     fn urls_unrelated_to_dependencies_are_removed_from_pyproject() {

@@ -22,9 +22,9 @@ impl TestNode {
     /// A node that makes conda environments, by a script in place of the program.
     fn with_conda(script: &str) -> Self {
         Self::new(|folder, config| {
-            config.preparation.conda = true;
             config.pass_environment = vec!["CONDA_OVERRIDE_CUDA=".to_owned()];
             config.uv = Some("/no/such/uv".into());
+            config.preparation.container_program = Some("/no/such/podman".into());
             config.preparation.conda_program = Some(program(&folder.join("micromamba"), script));
         })
     }
@@ -57,9 +57,9 @@ fn wanted(name: &str) -> EnvironmentRef {
     EnvironmentRef::Reference(format!("azureml:{name}"))
 }
 
-/// The environment of a job with this conda file, and an image.
+/// The environment of a job with this conda file.
 fn with_packages(conda_file: &str) -> EnvironmentRef {
-    described(&format!(r#"{{"image":"ubuntu","conda_file":{conda_file}}}"#))
+    described(&format!(r#"{{"conda_file":{conda_file}}}"#))
 }
 
 fn described(environment: &str) -> EnvironmentRef {
@@ -68,11 +68,19 @@ fn described(environment: &str) -> EnvironmentRef {
 }
 
 #[tokio::test]
-async fn unmapped_environment_falls_back_to_the_host_with_a_note() {
-    let chosen = TestNode::new(|_, _| {}).choose(&wanted("sk:1")).await.unwrap();
-    assert_eq!(chosen.venv, None);
-    let note = chosen.note.unwrap();
-    assert!(note.contains("azureml:sk:1") && note.contains("host's own programs"), "{note}");
+async fn an_environment_that_the_node_may_not_build_is_refused() {
+    let node = TestNode::new(|_, config| {
+        config.preparation.conda = false;
+        config.preparation.containers = false;
+    });
+    for (environment, expected) in [
+        (wanted("sk:1"), "no environment sk is known"),
+        (with_packages(r#"{"dependencies":["pip"]}"#), "`preparation.conda` is off"),
+        (described(r#"{"image":"ubuntu"}"#), "`preparation.containers` is off"),
+    ] {
+        let reason = node.choose(&environment).await.unwrap_err();
+        assert!(reason.contains(expected) && reason.contains("`host`"), "{reason}");
+    }
 }
 
 #[tokio::test]
@@ -113,7 +121,6 @@ async fn conda_packages_are_installed_from_their_channels_and_not_on_the_host() 
     let described = with_packages(r#"{"name":"e","dependencies":["r-base=4.3"],"variables":{"R_SEED":7}}"#);
     let chosen = node.choose(&described).await.unwrap();
     assert!(chosen.name.starts_with("conda:e (made by micromamba"), "{}", chosen.name);
-    assert!(chosen.note.as_ref().unwrap().contains("the image ubuntu is not used"), "{chosen:?}");
     let venv = chosen.venv.clone().unwrap().display().to_string();
     let variables = chosen.variables("/bin");
     for (name, value) in [
@@ -172,14 +179,13 @@ async fn unsupported_environment_is_rejected_with_advice() {
             "micromamba create failed: the following packages do not exist: nosuch",
         ),
         (with_packages(r#"{"dependencies":"x"}"#), "`dependencies` must be a list"),
-        (described(r#"{"image":"ubuntu"}"#), "preparation.containers true"),
+        (described(r#"{"image":"ubuntu","conda_file":{"dependencies":["x"]}}"#), "needs podman or docker"),
         (wanted("mine:1"), "`tidegate environment apply`"),
     ] {
         let reason = node.choose(&environment).await.unwrap_err();
         assert!(reason.contains(expected), "{reason}");
     }
     let outside = TestNode::new(|folder, config| {
-        config.preparation.conda = true;
         config.preparation.outside.allowed = false;
         config.preparation.conda_program = Some(program(&folder.join("conda"), "touch asked"));
     });

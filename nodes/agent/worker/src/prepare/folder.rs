@@ -117,11 +117,7 @@ impl Preparer {
         self.add_activation(&mut start, sources)?;
         let not_installed = add_own_package(&mut start, chosen, &folder)?;
         let start = self.build_order(sources, start, account.as_deref(), gathered, &place)?;
-        let details = [
-            chosen.note.clone(),
-            not_installed.filter(|_| job.code.is_some()),
-            self.base.warning(assignment),
-        ];
+        let details = [not_installed.filter(|_| job.code.is_some()), self.base.warning(assignment)];
         record.add_notes(details.into_iter().flatten().map(Note::detail).chain(checkpoint.notes().to_vec()));
         record.add_notes(self.base.gpus().describe_foreign_use(assignment.devices));
         record.add_notes(self.base.gpus().describe_slices(assignment.devices));

@@ -48,7 +48,10 @@ fn examine(format: OutputFormat, client: &Client, responses: &[ControllerRespons
             Ok(workspaces) => report.items.extend(workspaces.items.iter().filter_map(full_workspace)),
             Err(error) => report.items.push(unchecked_storage(&error)),
         }
-        notebooks::check(client, responses, &mut report);
+        notebooks::check(responses, &mut report);
+    }
+    if let Some(ControllerResponse::Given(vitals)) = responses.first() {
+        report.items.extend(vitals.changed_defaults.iter().cloned());
     }
     format.print(&report, text)?;
     if has_failed { Err(CliError::Command(1)) } else { Ok(()) }

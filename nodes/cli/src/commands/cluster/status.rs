@@ -87,15 +87,16 @@ pub(crate) fn describe_overbooking(status: &StatusView) -> Option<String> {
     ))
 }
 
-/// Lists the kinds of environment that nodes can build for runs. Returns `None` if there are none.
+/// Lists the kinds of environment that the server's machine can build for runs. Returns `None` if there are none.
 fn can_build(status: &StatusView) -> Option<String> {
     let made = status.preparation.as_ref()?;
-    let has_uv =
-        made.local.as_ref().is_some_and(|local| local.packages && local.tools.contains(&BuildTool::Uv));
+    // Only the tools of the server's own machine are known here.
+    let local = made.local.as_ref().filter(|_| status.this_machine.is_some());
+    let has = |tool| local.is_some_and(|local| local.tools.contains(&tool));
     let kinds = [
-        (has_uv && !made.conda && status.this_machine.is_some(), "Python packages"),
-        (made.conda, "conda environments and Python packages"),
-        (made.containers, "container images"),
+        (made.conda && (has(BuildTool::Uv) || has(BuildTool::Conda)), "Python packages"),
+        (made.conda && has(BuildTool::Conda), "conda environments"),
+        (made.containers && has(BuildTool::Containers), "container images"),
     ];
     let kinds: Vec<&str> = kinds.into_iter().filter(|(is_made, _)| *is_made).map(|(_, kind)| kind).collect();
     (!kinds.is_empty()).then(|| kinds.join(", "))

@@ -1,7 +1,7 @@
 //! Finds virtual and conda environments on this machine, and decides whether a run uses the one that is active in the
 //! shell.
 
-use super::buildable::{find_pool, status_for};
+use super::destination::{fetch_status, find_pool};
 use crate::error::CliError;
 use crate::log::packages::find_package_list;
 use crate::output::note;
@@ -51,7 +51,7 @@ pub(super) fn apply_default(
     client: &Client,
     job: &mut CommandJob,
 ) -> Result<Option<UnusedEnvironment>, CliError> {
-    let Some(active) = find_active().filter(|_| job.environment.is_host()) else { return Ok(None) };
+    let Some(active) = find_active().filter(|_| job.environment.is_unnamed()) else { return Ok(None) };
     let path = active.display().to_string();
     let suggestion = match find_local_data(client, job) {
         // The runs of another account's server may have no right to read the environment.
@@ -111,7 +111,7 @@ fn refer_to(directory: &Path) -> Result<EnvironmentRef, CliError> {
 
 /// Returns the server's data directory, or `None` if the job would not run on this machine.
 fn find_local_data(client: &Client, job: &CommandJob) -> Option<PathBuf> {
-    let status = status_for(client, job)?;
+    let status = fetch_status(client)?;
     let local = status.preparation?.local?;
     // A server started from Python has no context, so accept loopback too. Loopback could be an SSH tunnel, so also
     // require the data folder to exist here.

@@ -71,7 +71,7 @@ impl SubmitArgs {
         let GatheredFiles { upload, mut ignored } = if self.dry_run {
             *job = with_included_inputs(job, &included)?;
             let ignored = note_code(job, folder, included.add_to_options(options))?;
-            check_build_folder(client, job, folder)?;
+            check_build_folder(job, folder)?;
             preview_files(job, folder)?;
             GatheredFiles { upload: Upload::default(), ignored }
         } else {

@@ -146,7 +146,7 @@ impl RunContinueArgs {
         if dry_run {
             let stop = if is_stopped { format!("run {name} would be stopped; ") } else { String::new() };
             note(format_args!("{stop}the new run would start {start}"));
-            return dry_run::run(format, client, &submit.request(client, &start.apply(&job), None)?, None);
+            return dry_run::run(format, client, &submit.request(client, &start.apply(&job), None)?);
         }
         // Without a chosen save, the new run gets the one that the program makes when it is stopped.
         if is_stopped && continuation.save.is_none() {
@@ -334,7 +334,7 @@ impl<'a> Continuation<'a> {
             ));
         }
         super::GivenVariables::Options(&submit.env).seal_job(self.client, &mut job)?;
-        run_warnings::warn_about_keys(self.client, &job, without_effect);
+        run_warnings::warn_about_keys(&without_effect);
         if self.is_array() {
             job.tidegate.narrow_array(self.run.summary.count, &self.elements);
         }

@@ -9,14 +9,8 @@ use tidegate_client::Client;
 use tidegate_types::action::{SUBMIT, quoted};
 use tidegate_types::ids::THIS_MACHINE;
 
-/// Requests a dry run from the server and prints the preview. `obstacle` is the reason for which this command would
-/// refuse the submission, although the server would accept it.
-pub(super) fn run(
-    format: OutputFormat,
-    client: &Client,
-    request: &SubmitRequest,
-    obstacle: Option<&str>,
-) -> Result<(), CliError> {
+/// Requests a dry run from the server and prints the preview.
+pub(super) fn run(format: OutputFormat, client: &Client, request: &SubmitRequest) -> Result<(), CliError> {
     let mut preview = client.dry_run(request)?;
     super::sbatch::translate_suggestions(&mut preview.advice.suggestions);
     let typed_command =
@@ -24,13 +18,7 @@ pub(super) fn run(
     let commands = preview.advice.suggestions.iter_mut().flat_map(|suggestion| &mut suggestion.commands);
     commands.for_each(|command| *command = expand_suggestion(command, &typed_command));
     preview.warnings.iter().for_each(|warning| note(format_args!("warning: {warning}")));
-    let Some(obstacle) = obstacle else { return format.print(&preview, text) };
-    let refusal = format!("the submission would be refused now, because {obstacle}");
-    preview.warnings.push(refusal.clone());
-    format.print(&preview, |preview| {
-        let price = price(&preview.price, "`limits.timeout`").replacen("It", "it", 1);
-        format!("{refusal}\n\nOnce that is solved, {price}")
-    })
+    format.print(&preview, text)
 }
 
 /// The command line of this dry run, quoted for a shell.

@@ -1,7 +1,7 @@
 //! Parses `--environment`, and resolves it against the environments that the server knows.
 
 use super::active_environment::{ACTIVE, HOST, find_at, require_active};
-use super::buildable::{fall_back_to_venv, status_for};
+use super::destination::fetch_status;
 use crate::error::CliError;
 use serde_json::json;
 use std::path::Path;
@@ -49,32 +49,26 @@ pub(in crate::commands) fn parse_environment(written: &str) -> Result<Environmen
 }
 
 /// Returns the environment that `job` should use instead of the one that `--environment` named, or `None` to keep that
-/// one. A name that the server does not know must be `active`, `host` or a directory that holds an environment, unless it
-/// was `typed` as in a job file.
+/// one. A name that the server does not know must be `active`, `host` or a directory that holds an environment.
 pub(in crate::commands) fn adapt_environment(
     client: &Client,
     job: &CommandJob,
-    typed: &str,
 ) -> Result<Option<EnvironmentRef>, CliError> {
     let EnvironmentRef::Reference(written) = &job.environment else {
-        return Ok(fall_back_to_venv(client, job));
+        return Ok(None);
     };
     let Some(mut known) = list_mapped_unless_known(client, job)? else {
-        return Ok(fall_back_to_venv(client, job));
+        return Ok(None);
     };
     let name = written.strip_prefix("azureml:").unwrap_or(written);
     if name == ACTIVE {
         return require_active(client, job).map(Some);
     }
     if name == HOST {
-        return Ok(Some(EnvironmentRef::host()));
+        return Ok(Some(EnvironmentRef::named_host()));
     }
     if let Some(existing) = find_at(Path::new(name))? {
         return Ok(Some(existing));
-    }
-    // Scripts rely on such a reference falling back to the machine's programs with a warning, as it does in a job file.
-    if typed.starts_with("azureml:") || typed.ends_with("@latest") {
-        return Ok(None);
     }
     known.extend(client.assets(AssetKind::ENVIRONMENT)?.items.into_iter().map(|found| found.name));
     known.push(ACTIVE.to_owned());
@@ -82,7 +76,7 @@ pub(in crate::commands) fn adapt_environment(
         _ if Path::new(name).is_dir() => "that directory holds no virtual or conda environment".to_owned(),
         Some(similar) => format!("did you mean `{similar}`?"),
         None => format!(
-            "give a file such as requirements.txt, `{ACTIVE}`, the path of a virtual environment, or a name from \
+            "give a file such as requirements.txt, `{ACTIVE}`, `{HOST}`, the path of a virtual environment, or a name from \
              `tidegate environment list`"
         ),
     };
@@ -97,7 +91,7 @@ fn list_mapped_unless_known(client: &Client, job: &CommandJob) -> Result<Option<
     if environment.is_preinstalled() || azure_environment(environment).is_some() {
         return Ok(None);
     }
-    let Some(mapped) = status_for(client, job).and_then(|status| status.environments) else {
+    let Some(mapped) = fetch_status(client).and_then(|status| status.environments) else {
         return Ok(None);
     };
     if environment.lookup_keys().iter().any(|key| mapped.contains(key)) {
@@ -112,26 +106,9 @@ fn list_mapped_unless_known(client: &Client, job: &CommandJob) -> Result<Option<
     }
 }
 
-/// Returns the definition of `environment` if it is registered in the workspace, and otherwise `environment` itself.
-pub(super) fn resolve_definition(client: &Client, environment: &EnvironmentRef) -> EnvironmentRef {
-    let find = || {
-        let (name, version) = environment.in_workspace()?;
-        // The run was already accepted, so an unreachable server is not an error here.
-        let found = client.clone().without_retries().asset(AssetKind::ENVIRONMENT, name, version).ok()?;
-        let mut definition = found.definition?;
-        // Add the name and version, which warnings use to identify the environment.
-        definition
-            .as_object_mut()?
-            .extend([("name".to_owned(), found.name.into()), ("version".to_owned(), found.version.into())]);
-        let job = json!({"command": "true", "environment": definition});
-        CommandJob::from_json(&job).ok().map(|job| job.environment)
-    };
-    find().unwrap_or_else(|| environment.clone())
-}
-
 /// Returns advice for a name such as `python:3.11`, which Tidegate reads as a registered environment but Docker reads
 /// as an image. Returns `None` for other names.
-pub(super) fn image_advice(written: &str) -> Option<String> {
+fn image_advice(written: &str) -> Option<String> {
     let name = written.strip_prefix("azureml:").unwrap_or(written);
     let is_image = name.contains(':') && !name.contains('/') && ImageName::parse(name).is_valid();
     is_image.then(|| format!("for the container image of this name, write `--environment library/{name}`"))

@@ -149,9 +149,6 @@ impl SubmitArgs {
         if self.wait && format != OutputFormat::Table {
             format.print(&client.run(name, None)?, |_| String::new())?;
         }
-        if job.environment.allows_venv() {
-            log::packages::warn_about_packages(client, name);
-        }
         self.conclude(client, response, &status)
     }
 

@@ -2,7 +2,7 @@
 //! submits any.
 
 use super::git_commit::record_commit;
-use super::pipeline::{locate_error, warn_about_steps};
+use super::pipeline::locate_error;
 use super::taken_name::send_or_compare;
 use super::{CheckedJob, JobSource, SourceJob, SubmitArgs, outside_inputs, run_warnings, send};
 use crate::error::CliError;
@@ -67,7 +67,7 @@ impl JobFile {
     /// Checks with a dry run that the server would accept the job. Returns `true` if the run already exists.
     pub(crate) fn dry_run(&self, client: &Client) -> Result<bool, CliError> {
         outside_inputs::check(client, &self.job)?;
-        run_warnings::warn_about_keys(client, &self.job, self.without_effect.clone());
+        run_warnings::warn_about_keys(&self.without_effect);
         let preview = send_or_compare(client, &self.request(client), |request| client.dry_run(request));
         Ok(preview.map_err(|error| self.locate_error(error))?.known)
     }
@@ -79,11 +79,10 @@ impl JobFile {
     /// Uploads the job's files for a schedule, and prints the same warnings as a submission.
     pub(crate) fn send_for_schedule(&self, client: &Client) -> Result<(), CliError> {
         outside_inputs::check(client, &self.job)?;
-        run_warnings::warn_about_keys(client, &self.job, self.without_effect.clone());
+        run_warnings::warn_about_keys(&self.without_effect);
         // Compile the pipeline locally, so that an error shows its line number, which the server does not know.
         if let Some(document) = &self.pipeline {
-            let plan = super::pipeline::compile(document, client)?.plan;
-            warn_about_steps(client, &plan);
+            super::pipeline::compile(document, client)?;
         }
         if self.job.name.is_some() {
             note(
@@ -99,11 +98,6 @@ impl JobFile {
         let result = result.map_err(|error| self.locate_error(error))?;
         result.warnings.iter().for_each(|warning| note(format_args!("warning: {warning}")));
         run_warnings::warn(client, &self.job);
-        if let Some(Ok(compiled)) =
-            self.pipeline.as_ref().map(|document| super::pipeline::compile(document, client))
-        {
-            warn_about_steps(client, &compiled.plan);
-        }
         Ok(result)
     }
 

@@ -1,7 +1,6 @@
 //! Submits a pipeline or a sweep for `tidegate submit`.
 
 use super::active_environment::apply_default;
-use super::buildable::{WithoutPackages, require};
 use super::change::{set_all, with_labels, with_variables};
 use super::checkout::{find_checkout, record_checkouts};
 use super::code_upload::find_code_directory;
@@ -9,7 +8,7 @@ use super::environment::adapt_environment;
 use super::git_commit::record_commit;
 use super::included::IncludedPaths;
 use super::other_results::note_other_results;
-use super::{GivenVariables, SubmitArgs, dry_run, run_warnings, send};
+use super::{GivenVariables, SubmitArgs, dry_run, send};
 use crate::commands::run::names::{NameUse, resolve_name};
 use crate::error::CliError;
 use crate::global_options::GlobalOptions;
@@ -18,7 +17,7 @@ use crate::run_files::find_checkpoint_dir;
 use crate::table::count;
 use crate::upload::{GatheredFiles, gather_pipeline_as, send_files};
 use serde_json::{Value, json};
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use tidegate_api::{SubmitAnswer, SubmitRequest, friendly_name};
 use tidegate_client::{Client, ClientError, CodeOptions};
@@ -30,9 +29,6 @@ use tidegate_spec::{
 };
 use tidegate_store::IgnoredPath;
 use tidegate_types::asset::AssetKind;
-
-/// The maximum number of distinct step environments that are checked against what the server can build.
-const CHECKED_ENVIRONMENTS: usize = 10;
 
 impl SubmitArgs {
     pub(super) fn submit_pipeline(
@@ -72,9 +68,8 @@ impl SubmitArgs {
         }
         let mut compiled = compile(&document, &client)?;
         document.list_bare_durations().iter().for_each(|warning| note(format_args!("warning: {warning}")));
-        let mut obstacle = None;
         if is_sweep {
-            obstacle = self.fit_trial_environment(&client, &mut document, &mut compiled)?;
+            self.resolve_trial_environment(&client, &mut document, &mut compiled)?;
             let environment = self.apply_default_to_trial(&client, &mut document, &mut compiled)?;
             note_other_results(&files.ignored, find_checkpoint_dir(&document.json));
             files.ignored.retain(|out| !included.provides(&out.path));
@@ -96,18 +91,12 @@ impl SubmitArgs {
             workspace: client.workspace(),
         };
         if self.dry_run {
-            dry_run::run(format, &client, &request, obstacle.as_deref())
-                .map_err(|error| locate_error(&document, error))?;
-            if obstacle.is_none() {
-                warn_about_steps(&client, &plan);
-            }
-            return Ok(());
+            return dry_run::run(format, &client, &request).map_err(|error| locate_error(&document, error));
         }
         send_files(&files.upload, &client)?;
         let response = send(&client, &request).map_err(|error| locate_error(&document, error))?;
         print_warnings(&response.warnings, &warnings);
         note_reusable(&response);
-        warn_about_steps(&client, &plan);
         self.finish(format, &client, &response, &head)
     }
 
@@ -157,30 +146,21 @@ impl SubmitArgs {
         self.compare_with_shell(&code, &job, ignored, self.file.is_none())
     }
 
-    /// Adapts the environment that the command line gives a sweep to the nodes, and fails if they cannot build it. In a
-    /// dry run, returns the reason instead of failing.
-    fn fit_trial_environment(
+    /// Resolves the `--environment` of a sweep.
+    fn resolve_trial_environment(
         &self,
         client: &Client,
         document: &mut PipelineDocument,
         compiled: &mut CompiledPipeline,
-    ) -> Result<Option<String>, CliError> {
-        let without_packages = match self.environment {
-            Some(_) => WithoutPackages::UseHostPython,
-            // Without a file, the sweep was built from command-line options. AutoML then needs its own packages to be
-            // installed.
-            None if self.file.is_none() && self.like.is_none() => WithoutPackages::Refuse,
-            None => return Ok(None),
-        };
-        if let Some(typed) = &self.environment
+    ) -> Result<(), CliError> {
+        if self.environment.is_some()
             && let Some(trial) = compiled.plan.steps.first()
-            && let Some(environment) = adapt_environment(client, &trial.job, typed)?
+            && let Some(environment) = adapt_environment(client, &trial.job)?
         {
             document.json["environment"] = json!(environment);
             *compiled = compile(document, client)?;
         }
-        let Some(trial) = compiled.plan.steps.first() else { return Ok(None) };
-        require(client, &trial.job, without_packages, self.dry_run)
+        Ok(())
     }
 
     /// Applies the shell's active environment to a sweep's trials, as `apply_default` does for a command job. A sweep
@@ -517,17 +497,6 @@ pub(super) fn locate_error(document: &PipelineDocument, error: CliError) -> CliE
     let what = problem.without_key(key).to_owned();
     let located = document.error_at(key, SpecProblem::Contradiction { what });
     CliError::RefusedAt { problem, located }
-}
-
-/// Warns about step environments that the server cannot build.
-pub(super) fn warn_about_steps(client: &Client, plan: &PipelinePlan) {
-    let mut seen = BTreeSet::new();
-    let jobs = plan.steps.iter().map(|step| &step.job);
-    let jobs = jobs.filter(|job| seen.insert(json!([job.environment, job.compute]).to_string()));
-    let jobs = jobs.take(CHECKED_ENVIRONMENTS);
-    let warnings: BTreeSet<String> =
-        jobs.filter_map(|job| run_warnings::about_environment(client, job)).collect();
-    warnings.into_iter().for_each(note);
 }
 
 #[cfg(test)]

@@ -1,24 +1,21 @@
 //! Warns about a run that will not behave as its user may expect.
 
-use super::buildable::{has_content, remedy, status_for};
-use super::environment;
+use super::destination::fetch_status;
 use crate::commands::cluster::status::describe_overbooking;
 use crate::commands::run::show::format_defaults;
 use crate::error::CliError;
 use crate::output::note;
 use std::path::Path;
-use tidegate_api::{PreparationView, Reason, RunDetails, StatusView, SubmitAnswer};
+use tidegate_api::{Reason, RunDetails, StatusView, SubmitAnswer};
 use tidegate_client::Client;
-use tidegate_spec::{CommandJob, EnvironmentRef, LocalPathRole, SpecError, ignored};
+use tidegate_spec::{CommandJob, LocalPathRole, SpecError, ignored};
 use tidegate_types::ids::DEFAULT_POOL;
 use tidegate_types::ids::{SERVERLESS, THIS_MACHINE};
 
 /// Prints warnings about the run of a job.
 pub(super) fn warn(client: &Client, job: &CommandJob) {
-    if let Some(status) = status_for(client, job) {
-        warnings(&status, &environment::resolve_definition(client, &job.environment))
-            .into_iter()
-            .for_each(note);
+    if let Some(status) = fetch_status(client) {
+        warnings(&status).into_iter().for_each(note);
         let local = status.preparation.as_ref().and_then(|made| made.local.as_ref());
         if job.serverless().is_some() && local.is_some_and(|local| local.serverless) {
             note(
@@ -34,8 +31,8 @@ pub(super) fn warn(client: &Client, job: &CommandJob) {
     }
 }
 
-/// Returns `job` with the pool that the server has chosen in place of the default one, since the nodes of that pool may
-/// build other environments. The server announces such a choice with a warning.
+/// Returns `job` with the pool that the server has chosen in place of the default one. The server
+/// announces such a choice with a warning.
 pub(super) fn with_chosen_pool(client: &Client, response: &SubmitAnswer, job: &CommandJob) -> CommandJob {
     let mut job = job.clone();
     if job.compute.is_none()
@@ -96,24 +93,12 @@ pub(super) fn warn_about_gang(client: &Client, name: &str, job: &CommandJob) {
     }
 }
 
-/// Returns a warning if the server neither knows nor can build the job's environment.
-pub(in crate::commands) fn about_environment(client: &Client, job: &CommandJob) -> Option<String> {
-    if job.environment.is_preinstalled() {
-        return None;
-    }
-    let status = status_for(client, job)?;
-    let environment = environment::resolve_definition(client, &job.environment);
-    unknown_environment(&status.environments?, &status.preparation.unwrap_or_default(), &environment)
-}
-
 /// Fails a dry run if the job's image would be built from a folder that does not exist. The server would notice that
 /// only after an upload.
-pub(super) fn check_build_folder(client: &Client, job: &CommandJob, folder: &Path) -> Result<(), CliError> {
+pub(super) fn check_build_folder(job: &CommandJob, folder: &Path) -> Result<(), CliError> {
     let build = job.local_paths(folder).into_iter().find(|local| local.role == LocalPathRole::Build);
-    let builds =
-        || status_for(client, job).and_then(|status| status.preparation).is_some_and(|made| made.containers);
     match build.map(|build| job.check_local_path(&build)) {
-        Some(Err(missing)) if builds() => Err(CliError::Spec(vec![missing])),
+        Some(Err(missing)) => Err(CliError::Spec(vec![missing])),
         _ => Ok(()),
     }
 }
@@ -128,74 +113,18 @@ pub(super) fn keys_without_effect(as_read: &[SpecError], job: &CommandJob) -> Ve
     ignored(job).into_iter().map(at_its_line).collect()
 }
 
-/// Prints warnings about keys that have no effect on this server.
-pub(super) fn warn_about_keys(client: &Client, job: &CommandJob, keys: Vec<SpecError>) {
-    if keys.is_empty() {
-        return;
-    }
-    let made = status_for(client, job).and_then(|status| status.preparation).unwrap_or_default();
-    let has_effect = |key: &SpecError| match key.place().key.as_deref() {
-        Some("environment.conda_file") => made.conda || remedy(&made, &job.environment).is_none(),
-        Some("environment.build") => made.containers,
-        _ => false,
-    };
-    keys.iter().filter(|key| !has_effect(key)).for_each(|key| note(format_args!("warning: {key}")));
+/// Prints warnings about keys that have no effect.
+pub(super) fn warn_about_keys(keys: &[SpecError]) {
+    keys.iter().for_each(|key| note(format_args!("warning: {key}")));
 }
 
-fn warnings(status: &StatusView, environment: &EnvironmentRef) -> Vec<String> {
+fn warnings(status: &StatusView) -> Vec<String> {
     let draining = status.draining.then(|| {
         "warning: the server is draining and starts no runs now; the run waits until `tidegate resume`"
             .to_owned()
     });
-    let made = status.preparation.clone().unwrap_or_default();
-    let unknown =
-        status.environments.as_ref().and_then(|known| unknown_environment(known, &made, environment));
     let standby = status.standby.then(|| format!("warning: {}", crate::wait_reason::describe_standby()));
-    draining.into_iter().chain(standby).chain(unknown).collect()
-}
-
-/// Returns a warning if `environment` is not set up in the server's configuration and the nodes cannot build it.
-fn unknown_environment(
-    known: &[String],
-    made: &PreparationView,
-    environment: &EnvironmentRef,
-) -> Option<String> {
-    let keys = environment.lookup_keys();
-    if environment.is_preinstalled() || keys.iter().any(|key| known.contains(key)) {
-        return None;
-    }
-    let name = keys.first().map_or_else(|| "of the job".to_owned(), |name| format!("`{name}`"));
-    let similar = environment.similar(known);
-    let missing = remedy(made, environment);
-    if made.conda || made.containers || (missing.is_none() && has_content(environment)) {
-        // In this case the run fails instead of falling back to the host's programs.
-        return Some(format!(
-            "warning: the run's nodes cannot build the environment {name}, so it will fail; {}",
-            missing?
-        ));
-    }
-    let advice = match (similar, &missing) {
-        (Some(similar), _) => format!("did you mean `azureml:{similar}`?"),
-        (None, Some(remedy)) if name.contains("spark-") => {
-            format!("they must include Spark and Java. Nodes can install both: {remedy}")
-        }
-        (None, Some(remedy)) if environment.needs_only_uv() && made.local.is_none() => format!(
-            "none of its packages are installed, although nodes can build it: {remedy}. Despite its name, that setting needs \
-             only `uv` on the machines"
-        ),
-        (None, Some(remedy)) => format!("nodes can build it: {remedy}"),
-        (None, None) => {
-            "add it to `environments` in the server's configuration, or remove `environment` from the job"
-                .to_owned()
-        }
-    };
-    let image = keys.first().filter(|key| missing.is_none() && key.starts_with("azureml:"));
-    let image = image.filter(|_| similar.is_none()).and_then(|key| environment::image_advice(key));
-    let advice = image.map_or_else(|| advice.clone(), |image| format!("{advice}; {image}"));
-    let what = if missing.is_some() { "does not make" } else { "does not know" };
-    Some(format!(
-        "warning: the server {what} the environment {name}, so the run uses the host's own programs; {advice}"
-    ))
+    draining.into_iter().chain(standby).collect()
 }
 
 #[cfg(test)]
@@ -218,55 +147,5 @@ mod tests {
             matches!(&found[..], [one] if one.to_string().starts_with("f.yml:4:3: environment.datastore: "))
         );
         assert!(keys_without_effect(&as_read, &changed(&job, &["environment.datastore=null"])).is_empty());
-    }
-
-    #[test]
-    fn unknown_environment_warning_suggests_known_environments() {
-        let known = ["sklearn".to_owned(), "torch:2".to_owned()];
-        let nothing = PreparationView::default();
-        let warning = |written: &str| {
-            unknown_environment(&known, &nothing, &EnvironmentRef::Reference(written.to_owned()))
-        };
-        assert_eq!([warning("azureml:sklearn:7"), warning("azureml:torch:2")], [None, None]);
-        let similar = warning("azureml:sklern@latest").expect("a warning");
-        assert!(
-            similar.contains("`azureml:sklern@latest`") && similar.contains("`azureml:sklearn`?"),
-            "{similar}"
-        );
-        assert!(warning("azureml:other").is_some_and(|warning| warning.contains("remove `environment`")));
-    }
-
-    #[test]
-    fn environment_warning_names_the_disabled_setting() {
-        let job = |environment: &str| {
-            let text = format!("command: x\nenvironment: {environment}\n");
-            let Ok(Document::Command(job)) = read_str(&text, "f.yml", ".") else { panic!("a job") };
-            job.environment
-        };
-        let warning = |conda, containers, environment: &str| {
-            let made = PreparationView { conda, containers, ..PreparationView::default() };
-            unknown_environment(&[], &made, &job(environment)).unwrap_or_default()
-        };
-        let azures = "azureml:AzureML-sklearn-1.5@latest";
-        let (image, packages) = ("{image: i}", "{image: i, conda_file: {dependencies: [pip]}}");
-        for (environment, key) in [(azures, "conda"), (packages, "conda"), (image, "containers")] {
-            let warning = warning(false, false, environment);
-            assert!(
-                warning.contains("host's own programs")
-                    && warning.contains(&format!("config set preparation.{key} true`"))
-            );
-        }
-        assert!(warning(true, false, image).contains("so it will fail"));
-        let made = [
-            (true, false, azures),
-            (true, false, packages),
-            (false, true, image),
-            (true, false, "azureml:mine:1"),
-        ];
-        assert!(
-            made.into_iter().all(|(conda, containers, environment)| {
-                warning(conda, containers, environment).is_empty()
-            })
-        );
     }
 }

@@ -66,14 +66,18 @@ impl SubmitArgs {
         let source = draft.source;
         let mut job = draft.checked.job.clone();
         outside_inputs::check(client, &job)?;
-        let obstacle = self.fit_environment(client, &mut job, source)?;
+        if self.environment.is_some()
+            && let Some(environment) = super::adapt_environment(client, &job)?
+        {
+            job.environment = environment;
+        }
         let unused_environment = match source {
             Some(JobSource::Args(_) | JobSource::File(_)) if self.environment.is_none() => {
                 active_environment::apply_default(client, &mut job)?
             }
             _ => None,
         };
-        run_warnings::warn_about_keys(client, &job, draft.checked.without_effect.clone());
+        run_warnings::warn_about_keys(&draft.checked.without_effect);
         let folder = source.map_or(Path::new("."), JobSource::folder);
         let args = source.map_or(&[][..], JobSource::args);
         let is_array = draft.count.is_some() || job.tidegate.array.is_some();
@@ -110,10 +114,8 @@ impl SubmitArgs {
         let name = self.reserve_name(client, &job)?.unwrap_or_else(|| draft.random_name.clone());
         let request = self.build_request(client, &job, draft.count, Some(name))?;
         if self.dry_run {
-            dry_run::run(format, client, &request, obstacle.as_deref())?;
-            if obstacle.is_none() {
-                run_warnings::warn(client, &job);
-            }
+            dry_run::run(format, client, &request)?;
+            run_warnings::warn(client, &job);
             return Ok(());
         }
         let response =

@@ -1,7 +1,7 @@
 //! Finds valid keys that are read and have no effect, so that a client can warn about them.
 
 use crate::diagnostics::error::{SpecError, SpecProblem};
-use crate::job::{CommandJob, CondaFile, EnvironmentRef, JobIdentityKind};
+use crate::job::{CommandJob, EnvironmentRef, JobIdentityKind};
 use crate::pool::{PoolIdentityKind, PoolSpec};
 
 pub(crate) const NO_IDENTITY: &str = "data is read with the credentials of its datastore; a program gets others as \
@@ -47,18 +47,11 @@ pub(crate) fn find_ignored_access(job: &CommandJob) -> Vec<SpecError> {
     all.map(|(key, why)| job.source_map.error(&key, SpecProblem::NoEffect { why })).collect()
 }
 
-/// Returns an error for each key of an inline environment that has no effect. Where nodes only look an environment up
-/// by its names, they never build it.
+/// Returns an error for each key of an inline environment that has no effect.
 fn find_ignored_environment(job: &CommandJob) -> Vec<SpecError> {
     let EnvironmentRef::Inline(environment) = &job.environment else { return Vec::new() };
     let is_windows = environment.os_type.as_deref() == Some("windows");
     let keys = [
-        ("build", environment.build.is_some(), "no image is built"),
-        (
-            "conda_file",
-            matches!(environment.conda_file, Some(CondaFile::Path(_))),
-            "no environment is built from it",
-        ),
         ("os_type", is_windows, "runs use the system of the node"),
         ("datastore", environment.datastore.is_some(), "no file of an environment is uploaded"),
         ("inference_config", environment.inference_config.is_some(), "only deployments serve requests"),
@@ -93,7 +86,6 @@ mod tests {
         assert_eq!(
             found,
             [
-                "f.yml:3:3: environment.build: has no effect here: no image is built",
                 "f.yml:4:3: environment.datastore: has no effect here: no file of an environment is uploaded",
                 "f.yml:5:3: environment.inference_config: has no effect here: only deployments serve requests",
                 "f.yml:9:3: environment.auto_delete_setting: has no effect here: no environment is deleted",
@@ -135,11 +127,11 @@ mod tests {
     #[test]
     fn warning_in_an_included_file_points_at_the_referencing_line() {
         let folder = tempfile::tempdir().unwrap();
-        std::fs::write(folder.path().join("env.yml"), "image: i\nconda_file: conda.yml\n").unwrap();
+        std::fs::write(folder.path().join("env.yml"), "image: i\ndatastore: d\n").unwrap();
         let job = folder.path().join("job.yml");
         std::fs::write(&job, "command: x\nenvironment: file:env.yml\n").unwrap();
         let found = collect_warnings(read_file(&job));
         assert_eq!(found.len(), 1, "{found:?}");
-        assert!(found[0].contains("job.yml:2:1: environment.conda_file: has no effect"), "{found:?}");
+        assert!(found[0].contains("job.yml:2:1: environment.datastore: has no effect"), "{found:?}");
     }
 }

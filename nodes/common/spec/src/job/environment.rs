@@ -8,6 +8,7 @@ mod project;
 mod read;
 mod requirements;
 mod script;
+mod tools;
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -28,8 +29,8 @@ use crate::keys::{DeclaredKeys, JobKey, KeyShape, KeySlot, job_keys};
 /// A file reference such as `file:./env.yml` is replaced by the content of the file.
 #[derive(Debug, Clone, PartialEq)]
 pub enum EnvironmentRef {
-    /// `azureml:name`, `azureml:name:version`, `azureml:name@label`, `azureml://registries/...`, a resource id, or
-    /// `venv:/PATH`.
+    /// `azureml:name`, `azureml:name:version`, `azureml:name@label`, `azureml://registries/...`, a resource id,
+    /// `venv:/PATH`, or `host`.
     Reference(String),
     Inline(Box<InlineEnvironment>),
 }
@@ -144,7 +145,7 @@ const KIND_OF_FILE: &[JobKey] = &[EDITOR_SCHEMA.unlisted()];
 pub(super) const ENVIRONMENT: KeyType<EnvironmentRef> = KeyType {
     shape: KeyShape::Named {
         schema: "JobEnvironment",
-        description: "A reference such as `azureml:NAME@latest` or `azureml:NAME:VERSION`, or a definition.",
+        description: "A reference such as `azureml:NAME@latest` or `azureml:NAME:VERSION`, `host` for the machine's own programs, or a definition.",
         shape: &KeyShape::OneOf(&[KeyShape::Text, KeyShape::Keys(InlineEnvironment::KEYS)]),
     },
     read: |field| EnvironmentRef::read(field, field.folder),
@@ -153,6 +154,9 @@ pub(super) const ENVIRONMENT: KeyType<EnvironmentRef> = KeyType {
 /// The environment reference of a job without `environment`. It is sent with the job, because agents of earlier
 /// releases require one.
 const HOST: &str = "azureml:tidegate-host";
+
+/// The value by which a job asks for the programs of its machine. Admission replaces it with [`HOST`].
+const NAMED_HOST: &str = "host";
 
 /// The prefix before the absolute path of a virtual or conda environment that already exists on the nodes.
 const EXISTING: &str = "venv:";
@@ -163,8 +167,18 @@ impl EnvironmentRef {
         EnvironmentRef::Reference(HOST.to_owned())
     }
 
-    /// Returns `true` if the job names no environment, and so uses the host's own programs.
+    /// Returns the reference with which a job asks for the programs of its machine, whatever a client's default is.
+    pub fn named_host() -> EnvironmentRef {
+        EnvironmentRef::Reference(NAMED_HOST.to_owned())
+    }
+
+    /// Returns `true` if the job uses the host's own programs.
     pub fn is_host(&self) -> bool {
+        matches!(self, EnvironmentRef::Reference(written) if written == HOST || written == NAMED_HOST)
+    }
+
+    /// Returns `true` if the job names no environment, not even `host`.
+    pub fn is_unnamed(&self) -> bool {
         matches!(self, EnvironmentRef::Reference(written) if written == HOST)
     }
 

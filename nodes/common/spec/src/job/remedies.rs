@@ -45,8 +45,7 @@ pub fn suggest_remedies(job: &Value, environment: Option<&str>, log: &str) -> Su
     }
 
     // If the submitting shell had no active environment either, only the log reveals that packages are missing.
-    let allows_venv = job.is_some_and(|job| job.environment.allows_venv());
-    let lacks_packages = misses_module && is_on_host && record.environment.is_none() && !allows_venv;
+    let lacks_packages = misses_module && is_on_host && record.environment.is_none();
     SubmissionRemedies { lines, lacks_packages }
 }
 

@@ -54,7 +54,7 @@ impl<'a> StepCheck<'a> {
         }
         self.pass_partitions(submit, is_last);
         let Submit { pool, need, count, priority, scheduling, settings, .. } = submit;
-        let JobSettings { require, gpus, class, partitions, stated, stall_rules, .. } = settings;
+        let JobSettings { require, gpus, class, partitions, stated, stall_rules, build_tools, .. } = settings;
         let kind = json!([
             pool,
             need,
@@ -66,7 +66,8 @@ impl<'a> StepCheck<'a> {
             class,
             partitions,
             stated,
-            stall_rules
+            stall_rules,
+            build_tools
         ]);
         if self.tried.insert(kind.to_string()) {
             try_out(self.state, ClientCommand::Submit(step))?;

@@ -93,7 +93,8 @@ pub(super) fn default(key: &str) -> Value {
         LOG_LIMIT => json!(256),
         AUDIT_DAYS => json!(0),
         HOME_LIMIT => json!(10_240),
-        CONDA | CONTAINERS | LOCAL_NODES | TRUST_USERS | UNIX_HOMES => json!(false),
+        CONDA | CONTAINERS => json!(true),
+        LOCAL_NODES | TRUST_USERS | UNIX_HOMES => json!(false),
         _ => Value::Null,
     }
 }

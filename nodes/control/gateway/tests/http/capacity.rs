@@ -88,7 +88,7 @@ fn several_instances_form_one_run() {
     ] {
         assert_eq!(run[key], value, "{run}");
     }
-    let both = json!({"name": "x", "count": 2, "job": {"command": "x", "environment": "azureml:e",
+    let both = json!({"name": "x", "count": 2, "job": {"command": "x",
         "resources": {"instance_count": 3}}});
     assert_eq!(server.post("/runs", &both).problem(), "array-of-gangs");
 }

@@ -199,7 +199,7 @@ fn a_workspace_refuses_runs_above_its_limit() {
     server.put("/pools/small", &json!({"type": "amlcompute", "size": "Standard_DS3_v2", "max_instances": 0}));
     let set = server.put("/workspaces/default", &json!({"max_open": 1, "max_running": 0})).json();
     assert_eq!(set, json!({"name": "default", "running": 0, "open": 0, "max_running": 0, "max_open": 1}));
-    let job = json!({"command": "true", "environment": "azureml:e"});
+    let job = json!({"command": "true"});
     assert_eq!(server.post("/runs", &json!({"name": "a", "job": job})).status, 201);
     let refused = server.post("/runs", &json!({"name": "b", "job": job}));
     assert!(refused.problem() == "too-many-runs" && refused.text.contains("wait for some"), "{refused:?}");
@@ -233,7 +233,7 @@ fn runs_show_their_dependencies_and_pools_their_team() {
     let wrong = server.put("/pools/small", &wrong);
     assert!(wrong.problem() == "bad-specification" && wrong.text.contains("tidegate.order"), "{wrong:?}");
 
-    let job = |own: Value| json!({"command": "true", "environment": "azureml:e", "tidegate": own});
+    let job = |own: Value| json!({"command": "true", "tidegate": own});
     assert_eq!(server.post("/runs", &json!({"name": "first", "job": job(json!({}))})).status, 201);
     let own = json!({"team": "nlp", "after": [{"run": "first", "on": "failed"}], "max_concurrent": 2, "priority": 70});
     assert_eq!(server.post("/runs", &json!({"name": "second", "job": job(own)})).status, 201);

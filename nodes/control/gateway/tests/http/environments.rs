@@ -22,7 +22,11 @@ fn environment_of(server: &TestGateway, run: &str, environment: &str) -> Value {
 #[test]
 fn a_run_keeps_the_environment_version_that_it_was_submitted_with() {
     let server = TestGateway::with_pool();
-    assert_eq!(environment_of(&server, "before", "azureml:py"), "azureml:py", "there is no such environment");
+    let before = json!({"job": {"command": "true", "environment": "azureml:py"}});
+    assert_eq!(server.post("/runs", &before).problem(), "unknown-environment");
+    // No node needs an engine for a mapped image.
+    let mapped = server.put("/config", &json!({"key": "environments.py", "value": {"venv": "/srv/py"}}));
+    assert!(mapped.status < 300, "{mapped:?}");
     let versions = [(None, "a"), (None, "a"), (None, "b"), (Some("1"), "a")]
         .map(|(version, image)| put(&server, version, image))
         .map(|(status, view)| (status, view["version"].as_str().unwrap().to_owned()));
@@ -104,9 +108,5 @@ fn the_build_context_of_an_image_must_be_stored() {
     }
     assert_eq!(put().status, 201);
     job["environment"] = json!({"build": {"path": "./image"}});
-    assert_eq!(
-        server.post("/runs", &json!({"job": job})).status,
-        201,
-        "as clients of earlier releases send it"
-    );
+    assert_eq!(server.post("/runs", &json!({"job": job})).problem(), "no-environment");
 }

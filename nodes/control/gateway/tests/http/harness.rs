@@ -279,5 +279,5 @@ impl Drop for TestGateway {
 
 /// A job that does nothing.
 pub(crate) fn job() -> Value {
-    json!({"command": "true", "environment": "azureml:e@latest"})
+    json!({"command": "true"})
 }

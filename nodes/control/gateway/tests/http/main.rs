@@ -37,5 +37,6 @@ mod soak;
 mod starting;
 mod static_pools;
 mod tracking;
+mod upgraded_jobs;
 mod user_changes;
 mod users;

@@ -56,7 +56,7 @@ fn a_batch_keeps_its_order_when_later_runs_are_checked_faster() {
     // The first 70 runs need more memory than a user's share, and the last 70 reuse their names.
     let run = |at: usize| {
         let command = if at < 70 { format!("echo {}", "x".repeat(20_000)) } else { "true".to_owned() };
-        json!({"name": format!("r{}", at % 70), "job": {"command": command, "environment": "azureml:e@latest"}})
+        json!({"name": format!("r{}", at % 70), "job": {"command": command}})
     };
     let response = server.post("/runs:batch", &json!({"runs": (0..140).map(run).collect::<Vec<_>>()})).json();
     for at in 0..70 {
@@ -69,7 +69,7 @@ fn a_batch_keeps_its_order_when_later_runs_are_checked_faster() {
 fn runs_of_a_batch_are_accepted_separately() {
     let server = TestGateway::with_pool();
     let mut runs: Vec<Value> = (0..200).map(|at| json!({"name": format!("r{at}"), "job": job()})).collect();
-    runs[7] = json!({"name": "r6", "job": {"command": "other", "environment": "azureml:e@latest"}});
+    runs[7] = json!({"name": "r6", "job": {"command": "other"}});
     let response = server.post("/runs:batch", &json!({ "runs": runs }));
     assert_eq!(response.status, 200, "{response:?}");
     let items = response.json()["runs"].as_array().unwrap().clone();

@@ -238,6 +238,9 @@ async fn admit(
         return Err(invalid(why));
     }
     let mut job = version.pinned.job.clone();
+    let mut keys = serde_json::json!({"compute": job.compute, "environment": job.environment});
+    crate::upgrade::migrate_job(app, &stored.key, &mut keys).await?;
+    job.set_environment(&keys["environment"]).map_err(internal)?;
     job.tidegate.on_disconnect = Some(OnDisconnect::Continue);
     // This tag also tells agents that the run serves an endpoint. A property would change the digest that earlier
     // releases stored.

@@ -18,7 +18,7 @@ pub const KEY: &str = ENDPOINT_KEY;
 
 /// The label of a deployment with its ledger, which only the leader writes. Because its name has a dot, writing it does
 /// not update the time of the asset's last change.
-pub(super) const LEDGER: &str = "instances.ledger";
+pub(crate) const LEDGER: &str = "instances.ledger";
 /// The label of a deployment that any controller sets when a request finds no instance. Only the time of that change
 /// matters.
 pub const WOKEN: &str = "woken";
@@ -114,11 +114,8 @@ impl StoredDeployment {
         let version = |version: &AssetVersion| {
             let keys = parse_definition(version)?;
             let pinned = keys.get("pinned").ok_or_else(|| internal("a deployment has no pinned job"))?;
-            // Hash the job as it was stored, so that a release that serializes jobs differently does not replace any
-            // instances.
-            let stored_job = serde_json::to_vec(&pinned.get("job")).map_err(internal)?;
             let pinned = PinnedInstance::deserialize(pinned).map_err(internal)?;
-            let build = short_digest(&stored_job);
+            let build = identify_build(&keys)?;
             let spec = DeploymentSpec::from_json(&keys, None).map_err(internal)?;
             Ok(DeploymentVersion { version: version.version.clone(), build, spec, pinned })
         };
@@ -190,6 +187,29 @@ impl StoredDeployment {
         let named = self.serving().spec.collector.as_ref()?.data.clone();
         Some(named.unwrap_or_else(|| self.run_name("requests")))
     }
+}
+
+/// Hashes the job as it was stored, so that a release that serializes jobs differently does not replace any instances.
+fn identify_build(definition: &Value) -> ReconcileResult<u64> {
+    Ok(short_digest(&serde_json::to_vec(&definition["pinned"]["job"]).map_err(internal)?))
+}
+
+/// Returns the ledger of `asset` for the time after a migration, which replaces the first of each pair of `definitions`
+/// with the second. The instances keep serving.
+pub(crate) fn renumber_builds(asset: &Asset, definitions: &[(Value, Value)]) -> ReconcileResult<String> {
+    let mut ledger: InstanceLedger = label(asset, LEDGER)?;
+    for (before, after) in definitions {
+        let (before, after) = (identify_build(before)?, identify_build(after)?);
+        let of_instances = ledger.instances.iter_mut().map(|(_, build)| build);
+        for build in of_instances
+            .chain(&mut ledger.proven)
+            .chain(&mut ledger.rejected)
+            .filter(|build| **build == before)
+        {
+            *build = after;
+        }
+    }
+    serde_json::to_string(&ledger).map_err(internal)
 }
 
 fn short_digest(bytes: &[u8]) -> u64 {

@@ -51,16 +51,11 @@ struct RunObservations {
 
 /// Returns the reason why no run of this job can be checked for freshness, so that none is reused. Returns `None` if
 /// its runs can be checked.
-pub(super) async fn explain_uncheckable(
-    app: &Services,
-    job: &Submit,
-    pinned: &CommandJob,
-) -> ReconcileResult<Option<String>> {
-    if let Some(why) = uncheckable_data(pinned) {
-        return Ok(Some(why));
-    }
-    let image = app.admission.find_unpinned_image(&job.workspace, pinned).await?;
-    Ok(image.map(|image| format!("the digest of the image {image} is not known, so it may have changed")))
+pub(super) fn explain_uncheckable(app: &Services, pinned: &CommandJob) -> Option<String> {
+    uncheckable_data(pinned).or_else(|| {
+        let image = app.admission.find_unpinned_image(pinned)?;
+        Some(format!("the digest of the image {image} is not known, so it may have changed"))
+    })
 }
 
 fn uncheckable_data(job: &CommandJob) -> Option<String> {

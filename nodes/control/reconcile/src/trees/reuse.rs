@@ -95,7 +95,7 @@ pub(super) async fn look_up(
     }
     let why = if plan.force_rerun {
         "the pipeline has `force_rerun`".to_owned()
-    } else if let Some(why) = explain_never_reused(app, step, job, pinned).await?.or(why_unknown) {
+    } else if let Some(why) = explain_never_reused(app, step, pinned).or(why_unknown) {
         why
     } else if let Some(earlier) = completed.iter().find(|earlier| earlier.has_children) {
         format!("run {} has submitted children, which a reused step would not", earlier.name)
@@ -134,18 +134,17 @@ impl EarlierStep {
 }
 
 /// Returns the reason why no result of this step or trial is ever reused, or `None` if one can be.
-pub(super) async fn explain_never_reused(
+pub(super) fn explain_never_reused(
     app: &Services,
     step: &PlannedStep,
-    job: &Submit,
     pinned: &CommandJob,
-) -> ReconcileResult<Option<String>> {
+) -> Option<String> {
     if !step.is_deterministic {
-        return Ok(Some("it has `is_deterministic: false`".to_owned()));
+        return Some("it has `is_deterministic: false`".to_owned());
     }
     match step.explain_difference() {
-        Some(why) => Ok(Some(why.to_owned())),
-        None => explain_uncheckable(app, job, pinned).await,
+        Some(why) => Some(why.to_owned()),
+        None => explain_uncheckable(app, pinned),
     }
 }
 

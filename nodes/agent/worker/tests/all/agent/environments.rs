@@ -11,7 +11,7 @@ use crate::agent::node::{AgentNode, lines, until};
 
 /// A job in an environment with these packages.
 fn job_with(conda_file: &str, command: &str) -> String {
-    format!(r#"{{"command":"{command}","environment":{{"image":"ubuntu","conda_file":{conda_file}}}}}"#)
+    format!(r#"{{"command":"{command}","environment":{{"conda_file":{conda_file}}}}}"#)
 }
 
 const ONE_PACKAGE: &str = r#"{"name":"e","dependencies":["greeter=1.2"]}"#;
@@ -22,7 +22,6 @@ async fn node_with(script: &str) -> AgentNode {
         let program = config.folder.parent().unwrap().join("conda");
         fs::write(&program, format!("#!/bin/sh\n[ $1 != config ] || exit\n{script}\n")).unwrap();
         fs::set_permissions(&program, fs::Permissions::from_mode(0o755)).unwrap();
-        config.preparation.conda = true;
         config.preparation.conda_program = Some(program);
     })
     .await

@@ -105,7 +105,10 @@ async fn attach_with_a_lower_term_is_ignored_but_the_same_term_gets_a_response()
     assert_eq!(third.lead(6).await, [(Fence(1), Phase::Finalizing)]);
     // A response to the lower term would have arrived before the response to term 6.
     let is_health = |message: &&FromNode| {
-        matches!(message, FromNode::Say(FromWorker::Health { .. } | FromWorker::Isolation(_)))
+        matches!(
+            message,
+            FromNode::Say(FromWorker::Health { .. } | FromWorker::Isolation(_) | FromWorker::MissingTools(_))
+        )
     };
     let messages: Vec<&FromNode> = third.received().iter().filter(|message| !is_health(message)).collect();
     assert!(matches!(messages[..], [FromNode::Say(FromWorker::Reachable { .. })]), "{messages:?}");

@@ -200,7 +200,7 @@ impl Drop for AgentNode {
 pub(crate) fn job(command: &str, more: &str) -> String {
     let command = serde_json::Value::from(command);
     let comma = if more.is_empty() { "" } else { "," };
-    format!(r#"{{"command":{command},"environment":"azureml:any:1"{comma}{more}}}"#)
+    format!(r#"{{"command":{command}{comma}{more}}}"#)
 }
 
 pub(crate) fn assignment(fence: u64, body: &str) -> Assignment {

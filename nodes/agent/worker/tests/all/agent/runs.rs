@@ -20,7 +20,6 @@ async fn a_command_runs_and_its_output_is_kept() {
     assert!(stdout.starts_with("hello\n/") && stdout.ends_with("/wd\nlogs\noutputs\n"), "{stdout}");
     assert_eq!(node.controller.stderr(&ended), "oops\n");
     assert!(ended.artifacts.default.is_none() && ended.artifacts.named.is_empty());
-    assert!(ended.notes().contains("azureml:any:1 is not mapped"), "{}", ended.notes());
     assert_eq!(ended.artifacts.environment, "the host's own programs");
     assert!(ended.artifacts.confinement.contains("enforced"), "{}", ended.artifacts.confinement);
     let report = &ended.report;
@@ -168,14 +167,14 @@ async fn a_mapped_environment_is_on_the_path() {
         config.environments.insert("gone".into(), MappedEnvironment::Existing { venv: "/nowhere".into() });
     })
     .await;
-    node.run(1, "greet").await;
+    node.run_job(1, &job("greet", r#""environment":"azureml:any:1""#)).await;
     let ended = node.controller.wait_ended(1).await;
     assert_eq!(node.controller.stdout(&ended), format!("from {}\n", place.display()));
     assert_eq!(
         (ended.notes().as_str(), ended.artifacts.environment),
         ("", format!("any: {}", place.display()))
     );
-    node.run_job(2, &job("greet", "").replace("azureml:any:1", "azureml:gone")).await;
+    node.run_job(2, &job("greet", r#""environment":"azureml:gone""#)).await;
     let ended = node.controller.wait_ended(2).await;
     let End::CannotStart { reason } = ended.end() else { panic!("{ended:?}") };
     assert!(reason.contains("/nowhere"), "{reason}");

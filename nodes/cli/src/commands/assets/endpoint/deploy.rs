@@ -6,9 +6,7 @@ mod model;
 
 use super::changes::{fetch_definition, print_changes};
 use super::deployment::{gather, give_all_traffic, wait};
-use crate::commands::submit::{
-    GivenVariables, WithoutPackages, adapt_environment, environment_warning, require_environment,
-};
+use crate::commands::submit::{GivenVariables, adapt_environment};
 use crate::error::CliError;
 use crate::output::{OutputFormat, note};
 use clap::Args;
@@ -115,17 +113,15 @@ fn if_found<T>(result: Result<T, ClientError>) -> Result<Option<T>, ClientError>
 }
 
 impl DeployArgs {
-    /// Reads the deployment, and adapts the environment of `--environment` to the nodes or refuses it.
+    /// Reads the deployment, and resolves its `--environment`.
     fn read_spec(&self, mut keys: Value, here: &Path, client: &Client) -> Result<DeploymentSpec, CliError> {
         crate::commands::command_faults::check_commands(&keys)?;
         let mut spec = DeploymentSpec::from_json(&keys, Some(here))?;
-        if let Some(typed) = &self.environment {
-            if let Some(environment) = adapt_environment(client, &spec.job, typed)? {
-                keys["environment"] = json!(environment);
-                spec = DeploymentSpec::from_json(&keys, Some(here))?;
-            }
-            require_environment(client, &spec.job, WithoutPackages::UseHostPython, false)?;
-            environment_warning(client, &spec.job).into_iter().for_each(note);
+        if self.environment.is_some()
+            && let Some(environment) = adapt_environment(client, &spec.job)?
+        {
+            keys["environment"] = json!(environment);
+            spec = DeploymentSpec::from_json(&keys, Some(here))?;
         }
         Ok(spec)
     }

@@ -73,8 +73,7 @@ pub(super) fn check(
     file["max_instances"] = count.into();
     // For an all-reduce, the first VM must stay up while it waits for the second.
     file["idle_time_before_scale_down"] = if with_all_reduce { RUN_SECONDS } else { 0 }.into();
-    let by_default =
-        client.status()?.preparation.and_then(|made| made.local).is_some_and(|local| local.packages);
+    let by_default = client.status()?.preparation.is_some_and(|made| made.conda);
     let with_package =
         original.as_ref().is_some_and(|pool| pool.tidegate["conda"].as_bool().unwrap_or(by_default));
 

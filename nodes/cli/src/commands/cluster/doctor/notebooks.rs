@@ -1,15 +1,12 @@
 //! Finds the steps that are missing before people can start and open notebooks in the portal.
 
 use std::net::ToSocketAddrs;
-use tidegate_api::{
-    ConditionView, ControllerResponse, Diagnosis, PoolView, PreparationView, Severity, VitalsView,
-};
-use tidegate_client::Client;
+use tidegate_api::{ConditionView, ControllerResponse, Diagnosis, Severity, VitalsView};
 
 const CHECK: &str = "notebooks";
 
 /// Adds the findings to `report`, unless notebooks are off on all controllers.
-pub(super) fn check(client: &Client, responses: &[ControllerResponse], report: &mut Diagnosis) {
+pub(super) fn check(responses: &[ControllerResponse], report: &mut Diagnosis) {
     let controllers: Vec<&VitalsView> = responses
         .iter()
         .filter_map(|response| match response {
@@ -23,13 +20,6 @@ pub(super) fn check(client: &Client, responses: &[ControllerResponse], report: &
     let mut findings: Vec<_> =
         controllers.iter().filter_map(|vitals| check_controller(vitals, domain)).collect();
     findings.extend(check_dns(domain));
-    match client.clone().without_retries().status() {
-        Ok(status) => findings.extend(check_packages(&status.preparation.unwrap_or_default(), &first.pools)),
-        Err(error) => findings.push(warn(
-            format!("the environments of notebooks were not checked: {error}"),
-            "run `tidegate doctor` again",
-        )),
-    }
     if findings.is_empty() {
         report.passed.push(CHECK);
     }
@@ -66,22 +56,4 @@ fn check_dns(domain: &str) -> Option<ConditionView> {
     let error = (format!("nb-doctor.{domain}"), 0).to_socket_addrs().err()?;
     let text = format!("this machine cannot resolve the host names of notebooks: {error}");
     Some(warn(text, format!("add a DNS record for *.{domain} with the controllers' addresses")))
-}
-
-/// Reports the pools that would not install JupyterLab, as the portal's form asks by default.
-fn check_packages(preparation: &PreparationView, pools: &[PoolView]) -> Option<ConditionView> {
-    let installs_on_own_nodes = preparation.local.as_ref().is_some_and(|local| local.packages);
-    // A pool's own `conda: false` is a decision, not a forgotten step.
-    let lacks_setting = |pool: &&PoolView| {
-        let by_default = preparation.conda || (pool.provider != "static" && installs_on_own_nodes);
-        !by_default && !pool.deleting && !pool.tidegate["conda"].is_boolean()
-    };
-    let names: Vec<&str> = pools.iter().filter(lacks_setting).map(|pool| pool.name.as_str()).collect();
-    (!names.is_empty()).then(|| {
-        let text = format!(
-            "these pools install no Python packages, so JupyterLab starts only where a machine has it: {}",
-            names.join(", ")
-        );
-        warn(text, "run `tidegate config set preparation.conda true`, and install uv on their machines")
-    })
 }

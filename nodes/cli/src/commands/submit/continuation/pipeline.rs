@@ -67,7 +67,7 @@ impl PipelineContinuation<'_> {
                 note(format_args!("run {earlier_name} would be stopped"));
             }
             note_all(&starts);
-            return dry_run::run(format, client, &build_request(&document), None);
+            return dry_run::run(format, client, &build_request(&document));
         }
         if is_stopped {
             client

@@ -126,7 +126,7 @@ impl<'a> SplitArray<'a> {
         let requests = self.build_requests(&whole, &id)?;
         let first = requests.first().ok_or_else(|| CliError::Usage("the array has no task".to_owned()))?;
         if args.dry_run {
-            return dry_run::run(format, client, first, None);
+            return dry_run::run(format, client, first);
         }
         let answers = send_all(args, client, &requests)?;
         // Most warnings are the same for all tasks, but that of a cancelled one comes last among its own.

@@ -1,55 +1,11 @@
-//! The names by which an environment is looked up and shown, and the tools that it needs.
+//! The names by which an environment is looked up and shown.
 
 use super::{CondaFile, EnvironmentRef, InlineEnvironment};
 use crate::diagnostics::suggestion::nearest;
 
-/// The tag that allows a node to build an environment with `venv` and pip. It is a tag rather than a key, because nodes
-/// of earlier releases refuse keys that they do not know.
-const VENV_TAG: &str = "tidegate_allow_venv";
-
 impl EnvironmentRef {
     /// The name that refers to the version that was added last.
     pub const LATEST: &str = "latest";
-
-    /// Returns `true` if the environment has packages that only conda can install: any but Python and what comes with
-    /// it.
-    pub fn needs_conda(&self) -> bool {
-        let EnvironmentRef::Inline(environment) = self else { return false };
-        let Some(CondaFile::Inline(content)) = &environment.conda_file else { return false };
-        let packages =
-            content.get("dependencies").and_then(serde_json::Value::as_array).into_iter().flatten();
-        let mut names = packages
-            .filter_map(|package| package.as_str()?.trim().split([' ', '=', '<', '>', '~', '!']).next());
-        names.any(|name| !["python", "pip", "setuptools", "wheel"].contains(&name))
-    }
-
-    /// Returns `true` if the environment is a list of Python packages or a project, without an image, so that `uv`
-    /// alone can build it.
-    pub fn needs_only_uv(&self) -> bool {
-        let EnvironmentRef::Inline(environment) = self else { return false };
-        let has_packages =
-            environment.project.is_some() || matches!(environment.conda_file, Some(CondaFile::Inline(_)));
-        has_packages && environment.image.is_none() && environment.build.is_none() && !self.needs_conda()
-    }
-
-    /// Returns `true` if a node without uv may build the environment with `venv` and pip.
-    pub fn allows_venv(&self) -> bool {
-        matches!(self, EnvironmentRef::Inline(environment) if environment.tags.contains_key(VENV_TAG))
-            && self.needs_only_uv()
-    }
-
-    /// Returns a copy that [allows `venv`](Self::allows_venv), or `None` if pip cannot install the environment.
-    pub fn with_venv_allowed(&self) -> Option<EnvironmentRef> {
-        let EnvironmentRef::Inline(environment) = self else { return None };
-        let needs_uv = environment.project.as_ref().is_some_and(|project| {
-            !(project.lock.is_empty() && project.extras.is_empty() && project.groups.is_empty())
-        });
-        (self.needs_only_uv() && !needs_uv).then(|| {
-            let mut environment = environment.clone();
-            environment.tags.insert(VENV_TAG.to_owned(), Some("yes".to_owned()));
-            EnvironmentRef::Inline(environment)
-        })
-    }
 
     /// Returns the name among `known` that is most similar to the environment's, if one is similar enough to be meant.
     pub fn similar<'a>(&self, known: &'a [String]) -> Option<&'a str> {

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::path::Path;
 
-use super::{CondaFile, EXISTING, EnvironmentRef, InlineEnvironment, PythonProject, file};
+use super::{CondaFile, EXISTING, EnvironmentRef, InlineEnvironment, NAMED_HOST, PythonProject, file};
 use crate::addresses::data_path::DataPath;
 use crate::diagnostics::error::{SpecError, SpecProblem};
 use crate::job::output::read_version;
@@ -34,7 +34,7 @@ impl EnvironmentRef {
             }
             return Ok(EnvironmentRef::Reference(written.clone()));
         }
-        if written.strip_prefix("azureml:").is_some_and(|rest| !rest.is_empty()) {
+        if written == NAMED_HOST || written.strip_prefix("azureml:").is_some_and(|rest| !rest.is_empty()) {
             return Ok(EnvironmentRef::Reference(written.clone()));
         }
         let is_name_char = |c: char| c.is_ascii_alphanumeric() || matches!(c, '-' | '_' | '.' | ':' | '@');

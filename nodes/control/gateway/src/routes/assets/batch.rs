@@ -106,6 +106,7 @@ pub(crate) async fn invoke(
     let mut job = PipelineDocument::from_json(
         found.ok_or_else(|| endpoint.missing_deployment(Some(chosen)))?["job"].take(),
     );
+    tidegate_reconcile::upgrade::migrate_job(&app, &endpoint.deployment_key(chosen), &mut job.json).await?;
     job.invoke(&endpoint.key.name, chosen, inputs).map_err(|error| bad_spec("", &[error]))?;
     let request = SubmitRequest { name: run, ..request(&endpoint.key, job) };
     let submissions = Submissions::new(&app.admission, caller.user(), SubmitPurpose::Run);

@@ -143,7 +143,8 @@ pub(crate) async fn run_now(
     let schedule = StoredSchedule::load(&app.controller, &asset).await?;
     let schedule = schedule.ok_or_else(|| Refusal::unknown_asset(&asset, None))?;
     let JobCopy { job, warnings, .. } = schedule.job().copy_for(caller.user(), PasswordPolicy::Keep);
-    let wanted = request(&asset, &job, now(), Some(key.run_name(0)));
+    let mut wanted = request(&asset, &job, now(), Some(key.run_name(0)));
+    tidegate_reconcile::upgrade::migrate_job(&app, &asset, &mut wanted.job).await?;
     let run = wanted.name.clone().unwrap_or_default();
     let known = run.clone();
     // A retried request has the same run name but a different time, so submit only if the run does not exist yet.

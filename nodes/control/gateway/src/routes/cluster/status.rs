@@ -5,9 +5,10 @@ use crate::app::App;
 use crate::problem::ApiResult;
 use crate::vocabulary;
 use actix_web::{HttpResponse, get, web};
-use tidegate_api::{LocalPreparationView, MachineView, PreparationView, StatusView};
+use tidegate_api::{BuildTool, LocalPreparationView, MachineView, PreparationView, StatusView};
 use tidegate_os::locked;
 use tidegate_scheduler::Core;
+use tidegate_scheduler::build_tools::BuildTools;
 use tidegate_scheduler::state::pools::{Pool, THIS_MACHINE};
 use tidegate_scheduler::state::runs::Run;
 
@@ -33,21 +34,28 @@ pub(crate) enum ToolSearch {
 }
 
 pub(crate) fn describe_preparation(app: &App, search: ToolSearch) -> PreparationView {
-    let known = locked(&app.found_tools).clone();
+    let known = *locked(&app.found_tools);
     let tools = match known {
         Some(tools) if search == ToolSearch::Once => tools,
         _ => {
             let tools = (app.config.local_tools)();
-            *locked(&app.found_tools) = Some(tools.clone());
+            *locked(&app.found_tools) = Some(tools);
             tools
         }
     };
+    let programs = [
+        (BuildTools::UV, BuildTool::Uv),
+        (BuildTools::CONDA, BuildTool::Conda),
+        (BuildTools::CONTAINERS, BuildTool::Containers),
+    ];
+    let tools =
+        programs.into_iter().filter(|(tool, _)| tools.overlaps(*tool)).map(|(_, program)| program).collect();
     PreparationView {
         conda: app.controller.settings().conda(),
         containers: app.controller.settings().containers(),
         addresses: app.config.outside.mirrors.keys().cloned().collect(),
         local: Some(LocalPreparationView {
-            packages: app.controller.settings().local_packages(),
+            packages: app.controller.settings().conda(),
             serverless: !app.controller.accounts().values().any(|account| account.settings.serverless),
             tools,
             search_path: std::env::var(tidegate_os::env_vars::PATH).ok(),

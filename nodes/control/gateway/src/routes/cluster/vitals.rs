@@ -79,6 +79,10 @@ pub(crate) async fn read(app: &App) -> ApiResult<VitalsView> {
         providers: providers::views(app, &state),
         quotas: quotas::list_granted(&state).map(|key| quotas::view(&state, &key)).collect(),
         config_differences,
+        changed_defaults: tidegate_reconcile::upgrade::report_changed_defaults(
+            &state,
+            &app.controller.settings(),
+        ),
         last_backup,
         backup_schedule: tidegate_reconcile::backups::describe(app),
         needs_backups: has_machines || state.users().iter().next().is_some(),

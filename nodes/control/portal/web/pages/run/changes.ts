@@ -68,5 +68,5 @@ export function formatChanges(key: string, before: unknown, typed: string): stri
 /** Returns the environment of a job that has only the Python packages in `typed`. */
 export function buildPackageEnvironment(typed: string) {
   const pip = typed.split(/\s+/).filter(Boolean);
-  return { conda_file: { dependencies: ["python", "pip", { pip }] }, tags: { tidegate_allow_venv: "yes" } };
+  return { conda_file: { dependencies: ["python", "pip", { pip }] } };
 }

@@ -3,25 +3,7 @@ import { type Paged, plural, type Schema, useGet, user, Warnings, workspace } fr
 import { useNotebooks } from "./OpenLinks";
 
 type Pool = Schema<"PoolView">;
-type Props = { pool?: Pool; environment: string; gpus: number; isSession: boolean };
-
-/** Names the setting without which the machines of the pool would ignore the form's environment. */
-function findMissingSetting(environment: string, pool: Pool, { conda, containers, local }: Schema<"PreparationView">) {
-  const own = pool.tidegate as { conda?: boolean; containers?: boolean } | null;
-  const isImage = environment === "image";
-  const key = isImage ? "containers" : "conda";
-  const isOn = own?.[key] ?? (isImage ? containers : conda || (pool.provider !== "static" && local?.packages));
-  // A registered environment may be an image.
-  if (isOn || !environment || (environment.endsWith("@latest") && (own?.containers ?? containers))) return [];
-  const remedy =
-    own?.[key] === false
-      ? `tidegate pool apply --name ${pool.name} --set tidegate.${key}=true`
-      : `tidegate config set preparation.${key} true`;
-  const lack = isImage ? "run no container images" : "install no packages";
-  return [
-    `The machines of pool ${pool.name} ${lack}, so this environment would be missing. An operator enables that with \`${remedy}\`.`,
-  ];
-}
+type Props = { pool?: Pool; gpus: number; isSession: boolean };
 
 function describeBorrowing(gpus: number, pool: Pool, quotas: Schema<"RunQuotaView">[]) {
   const ownTeams = user.value?.teams?.[pool.workspace] ?? [];
@@ -38,14 +20,12 @@ function describeBorrowing(gpus: number, pool: Pool, quotas: Schema<"RunQuotaVie
   ];
 }
 
-export function Cautions({ pool, environment, gpus, isSession }: Props) {
+export function Cautions({ pool, gpus, isSession }: Props) {
   const missingStep = useNotebooks().data?.missing_step;
-  const preparation = useGet<Schema<"StatusView">>("/status", {}, { live: false }).data?.preparation;
   const scope = { workspace: workspace.value ?? "default" };
   const quotas = useGet<Paged<Schema<"RunQuotaView">>>("/run-quotas", scope, { live: 10 }).data?.items ?? [];
   const texts = [
     ...(isSession && missingStep ? [missingStep] : []),
-    ...(pool && preparation ? findMissingSetting(environment, pool, preparation) : []),
     ...(pool && isSession ? describeBorrowing(gpus, pool, quotas) : []),
   ];
   return <Warnings texts={texts} />;

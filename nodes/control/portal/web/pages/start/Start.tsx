@@ -326,7 +326,6 @@ function StartForm({ tool, choices, reload }: { tool: string; choices: Choices; 
         <Warnings texts={warnOfBareTime(form.time)} />
         <Cautions
           pool={choices.pools.find((pool) => pool.name === preview.data?.pool)}
-          environment={form.environment}
           gpus={Number(job.resources.gpus) || 0}
           isSession={tool !== "command"}
         />

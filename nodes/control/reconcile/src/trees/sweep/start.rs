@@ -200,8 +200,7 @@ impl AdmittedTrial {
         let name = step::pick_unused_name(state, parent, &planned.name);
         let AdmittedCommand { job, pinned, .. } = step::admit_below(submissions, parent, &name, job).await?;
         let packages = InstalledPackages::inspect(app, &job, &pinned).await?;
-        let why_never =
-            reuse::explain_never_reused(app, planned, &job, &pinned).await?.or(packages.why_unknown);
+        let why_never = reuse::explain_never_reused(app, planned, &pinned).or(packages.why_unknown);
         let secrets = Vec::from_iter(pinned.secrets().iter().map(|name| {
             state.secrets().resolve(submissions.user(), workspace, name).map(|secret| secret.set)
         }));

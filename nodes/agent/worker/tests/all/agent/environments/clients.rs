@@ -34,7 +34,6 @@ async fn micromamba_builds_an_environment_from_a_local_channel() {
     let mut node = AgentNode::with(|config| {
         let place = config.folder.parent().unwrap();
         make_packages(place).unwrap();
-        config.preparation.conda = true;
         config.preparation.conda_program = Some(micromamba);
         config.preparation.limit_mib = Some(1000);
         config.preparation.outside.allowed = false;
@@ -61,7 +60,6 @@ async fn uv_builds_an_environment_once_for_all_runs() {
     let Some(uv) = program("uv_builds_an_environment_once_for_all_runs", "uv") else { return };
     let mut node = AgentNode::with(|config| {
         make_packages(config.folder.parent().unwrap()).unwrap();
-        config.preparation.conda = true;
         config.uv = Some(uv);
         let packages = vec!["/no-such-wheel-1.0-py3-none-any.whl".to_owned()];
         config.environments.insert("broken".to_owned(), MappedEnvironment::Built { packages, python: None });
@@ -128,7 +126,6 @@ async fn project_installs_locked_packages_from_the_index_mirror() {
     make_packages(packages.path()).unwrap();
     let index = PackageIndex::start(&packages.path().join("wheels"));
     let mut node = AgentNode::with(|config| {
-        config.preparation.conda = true;
         config.preparation.outside.allowed = false;
         config.preparation.outside.mirrors =
             [("https://packages.example/".to_owned(), index.address.clone())].into();
