@@ -307,7 +307,7 @@ declare_mutants! {
     TrustHeartbeats,
     /// A GPU whose check has failed gets runs.
     UseSickGpu,
-    /// A GPU with foreign use gets runs although its pool excludes it.
+    /// A GPU gets runs although its foreign use is large.
     UseExcludedGpu,
     /// A GPU model matches any part of a machine's label, so `A10` is an `A100`.
     MatchAnyPart,

@@ -172,6 +172,8 @@ pub struct State {
     /// The nodes whose agents have reported that they cannot confine runs, by pool.
     #[serde(default)]
     pub(crate) unconfined: PageMap<(PoolId, NodeId), Isolation>,
+    #[serde(default)]
+    pub(crate) optional_gpus: PageMap<PoolId, apply::gpus::optional::OptionalGpuRuns>,
 }
 
 impl State {

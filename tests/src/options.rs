@@ -1,13 +1,28 @@
 //! Options for starting a test's server.
 
 use std::{
+    env,
     ffi::OsString,
+    fs,
+    os::unix::fs::PermissionsExt,
     path::{Path, PathBuf},
 };
 
 use anyhow::Result;
 
-use crate::TestCluster;
+use crate::{TestCluster, TestHome};
+
+/// Imitates `$count` GPUs of 80 GiB. The files `used` and `processes` have the memory and the processes of the first.
+const NVIDIA_SMI: &str = r#"cd "$(dirname "$0")/.."
+for n in $(seq 0 $((count - 1))); do
+  case $1 in
+    -L) echo "GPU $n: A100 (UUID: GPU-$n)" ;;
+    --query-gpu=index,uuid,utilization*) echo "$n, GPU-$n, 0, $([ $n = 0 ] && cat used 2>/dev/null || echo 0), 81920" ;;
+    --query-compute-apps=*) cat processes 2>/dev/null; exit 0 ;;
+    *) exit 1 ;;
+  esac
+done
+"#;
 
 /// Options for starting a test's server. The defaults suit most tests.
 #[derive(Debug, Clone, Default)]
@@ -56,6 +71,13 @@ impl ServerOptions {
             .map(str::to_owned)
             .into();
         self
+    }
+
+    /// Gives the server `count` GPUs, by an `nvidia-smi` in `driver`.
+    pub fn with_mock_gpus(self, driver: &TestHome, count: u32) -> Result<ServerOptions> {
+        let program = driver.write("bin/nvidia-smi", format!("#!/bin/sh\ncount={count}\n{NVIDIA_SMI}"))?;
+        fs::set_permissions(program, fs::Permissions::from_mode(0o755))?;
+        Ok(self.variable("PATH", format!("{}/bin:{}", driver.path().display(), env::var("PATH")?)))
     }
 
     /// Starts the server through this command, which gets the program and its arguments.

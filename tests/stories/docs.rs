@@ -15,7 +15,7 @@ use std::{
 };
 
 use anyhow::{Context, Result, bail};
-use tidegate_tests::{FolderMachine, TestCluster, tidegate_binary};
+use tidegate_tests::{FolderMachine, TestCluster, TestHome, tidegate_binary};
 
 /// Ends a page at its first command that fails, and reads its files. `+ PAGE:LINE: COMMAND` comes before each output.
 const PRELUDE: &str = r#"
@@ -129,6 +129,18 @@ fn tutorial() -> Result<()> {
         fs::read(folder.join("outputs/model.json"))?,
         fs::read(folder.join("first/outputs/model.json"))?
     );
+    Ok(())
+}
+
+#[test]
+fn the_readme_and_the_tutorial_work_on_a_machine_with_one_gpu() -> Result<()> {
+    for page in ["README.md", TUTORIAL] {
+        let driver = TestHome::new()?;
+        let cluster = TestCluster::options().with_mock_gpus(&driver, 1)?.up()?;
+        follow(&cluster, page, &read(page)?)?;
+        let command = ["submit", "--stream", "--", "echo $CUDA_VISIBLE_DEVICES"];
+        assert_eq!(cluster.tidegate(command)?.succeeded()?.stdout, "0\n", "the GPU is free after {page}");
+    }
     Ok(())
 }
 

@@ -6,6 +6,7 @@ use crate::gpu_record::{GpuHealth, GpuRecord};
 use crate::gpus::Devices;
 use crate::ids::NodeId;
 use crate::limits::agreed;
+use crate::version;
 
 impl Core {
     /// Handles an agent's report about its GPUs, and logs it if it has changed.
@@ -17,6 +18,7 @@ impl Core {
         let count = known.gpus.free().len();
         records.truncate(count);
         for record in &mut records {
+            record.is_foreign_use_small &= self.state.version() >= version::SMALL_FOREIGN_USE;
             record.links = record.links.intersection(Devices::first(count));
             let reason =
                 if let GpuHealth::Unhealthy(reason) = &mut record.health { Some(reason) } else { None };

@@ -127,7 +127,7 @@ pub(super) fn build_gpu_hint(blocker: &Blocker) -> Option<Hint> {
 /// Writes the sentence for a blocker about individual GPUs.
 pub(super) fn write_gpu_reason(f: &mut fmt::Formatter<'_>, blocker: &Blocker) -> fmt::Result {
     match blocker {
-        Blocker::GpuOutOfService { pool, node, machine, device, cause, why, others } => {
+        Blocker::GpuOutOfService { node, machine, device, cause, why, others, .. } => {
             let machine = machine.as_ref().map(|name| format!(" on machine {name}")).unwrap_or_default();
             let why = if why.is_empty() { String::new() } else { format!(" ({why})") };
             write!(f, "GPU {device} of node {node}{machine} ")?;
@@ -135,9 +135,7 @@ pub(super) fn write_gpu_reason(f: &mut fmt::Formatter<'_>, blocker: &Blocker) ->
                 GpuOutageCause::Unhealthy => write!(f, "is unhealthy{why}")?,
                 GpuOutageCause::Drained => write!(f, "is drained{why}")?,
                 GpuOutageCause::Exclusive => write!(f, "admits only one process, and another run holds it")?,
-                GpuOutageCause::Foreign => {
-                    write!(f, "is used outside Tidegate{why}, and pool {pool} excludes such GPUs")?;
-                }
+                GpuOutageCause::Foreign => write!(f, "is used outside Tidegate{why}")?,
             }
             match others {
                 0 => Ok(()),

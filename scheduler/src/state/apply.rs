@@ -20,7 +20,7 @@ mod displacement;
 mod evictions;
 mod failing_nodes;
 mod gangs;
-mod gpus;
+pub(crate) mod gpus;
 mod guest_terms;
 mod isolation;
 mod job_defaults;
@@ -180,6 +180,12 @@ impl State {
             self.announce_events(&changes.events[events_before..]);
             self.count_queue_changes(&changes.touched[touched_before..]);
         }
+        self.settle_optional_gpus(&mut ApplyContext {
+            index,
+            changes: &mut changes,
+            wall: entry.wall,
+            by: None,
+        });
         changes
     }
 

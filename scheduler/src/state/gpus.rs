@@ -96,9 +96,33 @@ impl State {
         self.gpus.get(&node)?.drains.get(&u8::try_from(device).ok()?).map(String::as_str)
     }
 
-    /// Returns the GPU policy of `pool`, or `None` if the pool has only default options.
-    pub(crate) fn find_gpu_policy(&self, pool: PoolId) -> Option<&GpuPolicy> {
-        self.pool_options.get(&pool).map(|options| &options.gpus)
+    /// Returns the GPU policy for an attempt in `pool` that has `devices`.
+    pub(super) fn build_gpu_policy(&self, pool: PoolId, devices: Devices) -> GpuPolicy {
+        let mut policy = self.pool_options.get(&pool).map(|options| options.gpus.clone()).unwrap_or_default();
+        policy.excludes_foreign = !devices.is_empty() && self.excludes_foreign_gpus(pool);
+        policy
+    }
+
+    fn excludes_foreign_gpus(&self, pool: PoolId) -> bool {
+        self.has_reached(migration::HELD_GPUS)
+            || self.pool_options.get(&pool).is_some_and(|options| options.gpus.excludes_foreign)
+    }
+
+    /// Returns whether the run `id` [takes a GPU without having asked for one](crate::job::JobSettings::has_optional_gpu).
+    pub fn has_optional_gpu(&self, id: RunId) -> bool {
+        self.settings(id).is_some_and(|settings| settings.has_optional_gpu)
+    }
+
+    /// Returns whether the pool `id` gives out GPUs that were not requested. Only the server's own machine does, and not
+    /// if such a GPU would use up a quota, be rented in a fallback, or end its run by idling.
+    pub fn gives_optional_gpus(&self, id: PoolId) -> bool {
+        let Some(pool) = self.pool(id) else { return false };
+        self.has_reached(migration::HELD_GPUS)
+            && pool.is_this_machine()
+            && pool.capacity().gpu_milli > 0
+            && pool.settings.policy.fallbacks.is_empty()
+            && pool.stall_rules.idle_gpus.is_none()
+            && !self.run_quota.list_meters(&pool.settings).any(|meter| meter.scope().unit.is_gpus())
     }
 
     /// Returns the reason why no new run is placed on a GPU, or `None` if the GPU is in service.
@@ -110,8 +134,8 @@ impl State {
             return Some(GpuOutage::Unhealthy(reason));
         }
         self.gpu_drain(node, device).map(GpuOutage::Drained).or_else(|| {
-            let process = record?.foreign_use.as_deref()?;
-            let is_excluded = self.find_gpu_policy(self.node(node)?.pool)?.excludes_foreign;
+            let process = record.filter(|record| !record.is_foreign_use_small)?.foreign_use.as_deref()?;
+            let is_excluded = self.excludes_foreign_gpus(self.node(node)?.pool);
             (is_excluded && !mutants::is(Mutant::UseExcludedGpu)).then_some(GpuOutage::Foreign(process))
         })
     }

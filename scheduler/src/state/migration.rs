@@ -200,6 +200,9 @@ pub(super) const CHANGED_DEFAULTS: Migration = Migration(8);
 /// Unused tokens lapse, and deleting a user revokes the keys of endpoints that the user has received.
 pub(super) const ENDING_RIGHTS: Migration = Migration(8);
 
+/// In every pool, a GPU gets no run unless its foreign use is small. The server's own machine gives out optional GPUs.
+pub(super) const HELD_GPUS: Migration = Migration(8);
+
 /// Each user has a Unix id, which agents use to confine the user's runs.
 pub(super) const UNIX_IDS: Migration = Migration(8);
 

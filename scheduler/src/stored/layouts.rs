@@ -47,6 +47,7 @@ layout!(State always {
     overruns if !overruns.is_empty(),
     removed_budgets if !removed_budgets.is_empty(),
     unconfined if !unconfined.is_empty(),
+    optional_gpus if !optional_gpus.is_empty(),
 });
 
 layout!(Pool always {

@@ -19,6 +19,7 @@ mod machine_choices;
 mod main_reasons;
 mod milestones;
 mod notifications;
+mod optional_gpus;
 mod outdated_agents;
 mod owners;
 mod partitions;

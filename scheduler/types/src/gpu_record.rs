@@ -3,10 +3,14 @@
 use crate::gpus::Devices;
 use serde::{Deserialize, Serialize};
 
+/// The first protocol version whose controllers can read [`GpuRecord::is_foreign_use_small`].
+#[doc(hidden)]
+pub const SMALL_FOREIGN_USE_PROTOCOL: u32 = 11;
+
 /// One GPU of a node. Its position in the node's report is its device number.
 ///
 /// Every change enters the log, so a record holds nothing that fluctuates, such as load or memory in use.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize)]
 #[non_exhaustive]
 pub struct GpuRecord {
     /// The GPU driver's identifier for the GPU, or an empty string if it provides none. It need not be unique across
@@ -22,8 +26,11 @@ pub struct GpuRecord {
     /// A description of the process outside Tidegate that holds the GPU's memory, if there is one.
     pub foreign_use: Option<String>,
     /// Whether the GPU admits only one process, so that it holds one run even if that needs only a share of it.
-    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    #[serde(default)]
     pub is_exclusive: bool,
+    /// Whether the foreign use takes at most a quarter of the memory. The GPU is then chosen last, and otherwise never.
+    #[serde(default)]
+    pub is_foreign_use_small: bool,
 }
 
 /// The result of the checks of one GPU.
@@ -46,7 +53,7 @@ pub enum GpuOutage<'a> {
     Unhealthy(&'a str),
     /// An operator has drained the GPU for this reason, which may be empty.
     Drained(&'a str),
-    /// The named process outside Tidegate uses the GPU, and the pool [excludes](GpuPolicy::excludes_foreign) such GPUs.
+    /// The named process outside Tidegate holds too much of the GPU's memory.
     Foreign(&'a str),
 }
 
@@ -75,8 +82,8 @@ impl GpuRequirement {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct GpuPolicy {
-    /// Whether a GPU with [foreign use](GpuRecord::foreign_use) is excluded from placement. Otherwise it is chosen
-    /// last.
+    /// Whether GPUs with [foreign use](GpuRecord::foreign_use) get no runs, so that an agent may hand back an attempt on one.
+    /// From machine version 8 on, that holds in every pool, and the core sets it in each assignment with GPUs.
     #[serde(default)]
     pub excludes_foreign: bool,
     /// Whether agents deny each run the device files of the GPUs that it was not given.

@@ -117,6 +117,10 @@ pub struct JobSettings {
     /// The tools with which a node builds the run's environment. The run does not start on a machine that lacks one.
     #[serde(default)]
     pub build_tools: BuildTools,
+    /// Whether each element takes a whole GPU of the server's own machine, although the job names none. It waits for one
+    /// only behind other such runs, and otherwise starts without. The core adds the GPU to the run's need, and removes it.
+    #[serde(default)]
+    pub has_optional_gpu: bool,
 }
 
 /// A dependency that can be met while the other run goes on.

@@ -178,3 +178,10 @@ impl VmSize {
 pub fn plain_share(machine: &Resources) -> Resources {
     Resources { vcpu: machine.vcpu / 4, memory_mib: machine.memory_mib / 4, gpu_milli: 0 }
 }
+
+/// Returns whether `part` is the [`plain_share`] of `machine`, with or without an optional GPU.
+#[doc(hidden)]
+#[inline]
+pub fn is_plain_share(part: &Resources, machine: &Resources) -> bool {
+    Resources { gpu_milli: 0, ..*part } == plain_share(machine)
+}

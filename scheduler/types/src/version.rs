@@ -41,6 +41,10 @@ pub const PROVISIONAL_STEPS: u32 = 8;
 #[doc(hidden)]
 pub const PREPAID_CLAIMS: u32 = 8;
 
+/// The machine version from which the records of GPUs say whether their foreign use is small.
+#[doc(hidden)]
+pub const SMALL_FOREIGN_USE: u32 = 8;
+
 /// The error returned when the cluster's machine version requires a later release than this build.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error, Serialize, Deserialize)]
 #[error(

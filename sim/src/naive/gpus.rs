@@ -10,6 +10,7 @@ use tidegate_scheduler::State;
 use tidegate_scheduler::gpu_record::GpuHealth;
 use tidegate_scheduler::ids::{NodeId, RunId};
 use tidegate_scheduler::machine::GPU_LABEL;
+use tidegate_scheduler::version;
 
 pub(crate) fn count_gpus(state: &State, node: NodeId) -> usize {
     state.node(node).map_or(0, |node| node.gpus.free().len())
@@ -53,8 +54,12 @@ pub(crate) fn is_foreign(state: &State, node: NodeId, device: usize) -> bool {
 /// Describes why a GPU is out of service, or returns `None` if it is not.
 pub(crate) fn find_outage(state: &State, node: NodeId, device: usize) -> Option<&'static str> {
     let health = state.gpu_records(node).get(device).map(|record| &record.health);
-    let is_excluded =
-        || state.node(node).is_some_and(|node| state.pool_options(node.pool).gpus.excludes_foreign);
+    let is_excluded = || {
+        if state.version() >= version::SMALL_FOREIGN_USE {
+            return !state.gpu_records(node)[device].is_foreign_use_small;
+        }
+        state.node(node).is_some_and(|node| state.pool_options(node.pool).gpus.excludes_foreign)
+    };
     if matches!(health, Some(GpuHealth::Unhealthy(_))) {
         Some("unhealthy")
     } else if state.gpu_drain(node, device).is_some() {

@@ -81,13 +81,20 @@ struct GpuIncident {
 pub(crate) struct SimulatedGpus {
     records: Vec<GpuRecord>,
     incidents: Vec<GpuIncident>,
+    is_foreign_use_small: bool,
     next_check: Micros,
 }
 
 impl SimulatedGpus {
     /// Draws the `count` GPUs of `machine`, with incidents that end by `span`. Returns `None` if the machine's agent
     /// reports no GPUs.
-    pub(crate) fn draw(seed: u64, machine: &str, count: usize, span: Micros) -> Option<SimulatedGpus> {
+    pub(crate) fn draw(
+        seed: u64,
+        machine: &str,
+        count: usize,
+        span: Micros,
+        is_foreign_use_small: bool,
+    ) -> Option<SimulatedGpus> {
         let layout = Some(GpuLayout::draw(seed, machine)).filter(|layout| layout.has_records && count > 0)?;
         let mut random = Random::stream(seed, &format!("incidents of {machine}"));
         let incidents = (0..random.below(6)).map(|_| {
@@ -98,7 +105,12 @@ impl SimulatedGpus {
             GpuIncident { device: random.below(count as u64) as usize, from, until, is_broken }
         });
         let records = (0..count).map(|device| layout.describe(device, count)).collect();
-        Some(SimulatedGpus { records, incidents: incidents.collect(), next_check: Micros(0) })
+        Some(SimulatedGpus {
+            records,
+            incidents: incidents.collect(),
+            is_foreign_use_small,
+            next_check: Micros(0),
+        })
     }
 
     /// Returns the GPU records that a check finds at `now`.
@@ -111,6 +123,7 @@ impl SimulatedGpus {
                 records[incident.device].health = GpuHealth::Unhealthy("it has fallen off the bus".into());
             } else {
                 records[incident.device].foreign_use = Some("python (pid 4242)".into());
+                records[incident.device].is_foreign_use_small = self.is_foreign_use_small;
             }
         }
         records

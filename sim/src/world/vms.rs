@@ -55,9 +55,11 @@ impl SimulatedWorld {
     fn draw_gpus(&self, node: NodeId) -> Option<SimulatedGpus> {
         let (state, seed) = (self.reference.state(), self.swarm.seed);
         let (machine, pool) = (state.machines().node(node)?, state.pool(state.node(node)?.pool)?);
-        let has_records = LabFeatures::draw(seed, &pool.settings.name).has_gpu_records;
-        has_records
-            .then(|| SimulatedGpus::draw(seed, &machine.name, count_gpus(state, node), self.swarm.safety))?
+        let features = LabFeatures::draw(seed, &pool.settings.name);
+        let (count, is_small) = (count_gpus(state, node), !features.excludes_foreign);
+        features
+            .has_gpu_records
+            .then(|| SimulatedGpus::draw(seed, &machine.name, count, self.swarm.safety, is_small))?
     }
 
     fn boot(&mut self, id: u64, node: NodeId) {

@@ -108,8 +108,8 @@ fn an_unhealthy_gpu_gets_no_run_and_use_of_an_unassigned_gpu_is_reported() -> Re
     let mock = TestHome::new()?;
     let foreign_pid = std::process::id();
     mock.write("sick", "")?;
-    mock.write("used", "79000")?;
-    let processes = mock.write("processes", format!("GPU-a, {foreign_pid}, 79000\n"))?;
+    mock.write("used", "9000")?;
+    let processes = mock.write("processes", format!("GPU-a, {foreign_pid}, 9000\n"))?;
     let Some(machine) = join(&mock, "nvidia")? else { return Ok(()) };
     let cluster = &machine.cluster;
     let (processes, end) = (processes.display(), mock.path().join("end"));
@@ -129,7 +129,6 @@ fn an_unhealthy_gpu_gets_no_run_and_use_of_an_unassigned_gpu_is_reported() -> Re
     machine.wait_until_shown("waiting to be remapped")?;
     fs::write(end, "")?;
     let notes = cluster.tidegate(["run", "wait", "train"])?.succeeded()?.to_string();
-    ensure!(notes.contains(&format!("GPU 0 of the node was in use by process {foreign_pid} (")), "{notes}");
     ensure!(notes.contains("used GPU 1 of its machine, which it was not given"), "{notes}");
     assert_eq!(cluster.tidegate(["run", "logs", "train"])?.stdout, "0\n");
     Ok(())

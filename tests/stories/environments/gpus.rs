@@ -41,14 +41,14 @@ fn runs_see_only_the_servers_gpus_and_indices_refer_to_their_allocation() -> Res
     let cluster = options.variable("CUDA_VISIBLE_DEVICES", "2,GPU-b").up()?;
     let sees =
         |more: &str| submit(&cluster, "echo $CUDA_DEVICE_ORDER $CUDA_VISIBLE_DEVICES", more)?.succeeded();
-    for all in ["", "resources: {gpus: 3}"] {
-        assert_eq!(sees(all)?.stdout, "PCI_BUS_ID MIG-c0,MIG-c1,GPU-bb\n");
-    }
+    assert_eq!(sees("")?.stdout, "PCI_BUS_ID MIG-c0\n");
+    assert_eq!(sees("resources: {gpus: 3}")?.stdout, "PCI_BUS_ID MIG-c0,MIG-c1,GPU-bb\n");
     submit(&cluster, "echo", "resources: {gpus: 4}")?.ended_with(3)?;
 
-    let own = sees("resources: {gpus: 2}\nenvironment_variables: {CUDA_VISIBLE_DEVICES: '1,0,2'}")?;
+    let own = sees("resources: {gpus: 2}\nenvironment_variables: {CUDA_VISIBLE_DEVICES: '1,0'}")?;
     assert_eq!(own.stdout, "PCI_BUS_ID MIG-c1,MIG-c0\n");
-    ensure!(own.stderr.contains("CUDA_VISIBLE_DEVICES names GPU 2, which the run will not see"), "{own}");
+    let refused = submit(&cluster, "echo", "environment_variables: {CUDA_VISIBLE_DEVICES: 1}")?.ended_with(3)?;
+    ensure!(refused.stderr.contains("names GPU 1, which the run would not see"), "{refused}");
     let typed = submit(&cluster, "CUDA_VISIBLE_DEVICES=0 true", "resources: {gpus: 1}")?.succeeded()?;
     ensure!(typed.stderr.contains("the command sets CUDA_VISIBLE_DEVICES"), "{typed}");
 

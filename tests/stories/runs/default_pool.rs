@@ -1,21 +1,9 @@
 //! `tidegate up` offers the cores, memory and GPUs of its machine.
 
-use std::{env, fs, os::unix::fs::PermissionsExt, thread};
+use std::{fs, thread};
 
 use anyhow::Result;
-use tempfile::TempDir;
-use tidegate_tests::{TestCluster, wait};
-
-/// Starts a server whose `nvidia-smi` lists two GPUs. The folder with this program must outlive the server.
-fn with_two_gpus() -> Result<(TestCluster, TempDir)> {
-    let programs = tempfile::tempdir()?;
-    let program = programs.path().join("nvidia-smi");
-    let script = "#!/bin/sh\necho 'GPU 0: Stand-in (UUID: GPU-0)'\necho 'GPU 1: Stand-in (UUID: GPU-1)'\n";
-    fs::write(&program, script)?;
-    fs::set_permissions(&program, fs::Permissions::from_mode(0o755))?;
-    let path = format!("{}:{}", programs.path().display(), env::var("PATH")?);
-    Ok((TestCluster::options().variable("PATH", path).up()?, programs))
-}
+use tidegate_tests::{TestCluster, TestHome, wait};
 
 /// A job without `compute`.
 fn job(command: &str, more: &str) -> String {
@@ -24,14 +12,15 @@ fn job(command: &str, more: &str) -> String {
 
 #[test]
 fn four_single_gpu_runs_take_turns_on_two_gpus() -> Result<()> {
-    let (cluster, _programs) = with_two_gpus()?;
+    let driver = TestHome::new()?;
+    let cluster = TestCluster::options().with_mock_gpus(&driver, 2)?.up()?;
     let status = cluster.tidegate(["status"])?.succeeded()?;
     assert!(status.stdout.contains("2 GPUs"), "{status}");
     assert!(cluster.log().contains("2 GPUs"), "{}", cluster.log());
 
     let sees = cluster.job(&job("echo ${CUDA_VISIBLE_DEVICES-all}", ""))?;
     let before = cluster.tidegate(["submit", &sees, "--stream"])?.succeeded()?;
-    assert_eq!(before.stdout, "all\n", "no GPU is in use");
+    assert_eq!(before.stdout, "0\n", "it takes one of the free GPUs");
 
     // Each run locks its GPU with `mkdir`, so it fails if another run was given the same GPU.
     let used = cluster.home().path().join("used");
@@ -55,6 +44,74 @@ fn four_single_gpu_runs_take_turns_on_two_gpus() -> Result<()> {
     let three = cluster.job(&job("true", "resources: {gpus: 3}\n"))?;
     let refused = cluster.tidegate(["submit", &three])?.ended_with(3)?;
     assert!(refused.stderr.contains("3 GPU") && refused.stderr.contains("2 GPU"), "{refused}");
+    Ok(())
+}
+
+#[test]
+fn commands_without_a_number_take_turns_on_one_gpu_and_other_runs_see_none() -> Result<()> {
+    const SEES: &str = "echo \"[${CUDA_VISIBLE_DEVICES-all}]\"";
+    let driver = TestHome::new()?;
+    let cluster = TestCluster::options().with_mock_gpus(&driver, 1)?.up()?;
+    let sees = |more: &str| -> Result<String> {
+        Ok(cluster.tidegate(["submit", &cluster.job(&job(SEES, more))?, "--stream"])?.succeeded()?.stdout)
+    };
+    assert_eq!(sees("resources: {cpus: 1}")?, "[0]\n");
+    for more in ["properties: {tidegate.purpose: interactive}", "resources: {instance_type: Standard_D2s_v5}"]
+    {
+        assert_eq!(sees(more)?, "[]\n", "{more}");
+    }
+
+    let gate = driver.path().join("gate");
+    let child = format!("tidegate submit --stream -- '{SEES}'");
+    let parent = format!("{SEES}; {child}; until test -e {}; do sleep 0.05; done", gate.display());
+    cluster.tidegate(["submit", &cluster.job(&job(&parent, ""))?, "--name", "first"])?.succeeded()?;
+    let log = |name| Ok(cluster.tidegate(["run", "logs", name])?.stdout);
+    let seen = wait::until_value("the output of the child", || log("first"), |log| log.contains("[]\n"))?;
+    assert!(seen.starts_with("[0]\n"), "{seen}");
+
+    cluster.tidegate(["submit", &cluster.job(&job(SEES, ""))?, "--name", "second"])?.succeeded()?;
+    assert_eq!(sees("resources: {gpus: 0}")?, "[]\n");
+    assert_eq!(cluster.state("second")?, "Queued");
+    let explained = cluster.tidegate(["run", "explain", "second"])?.succeeded()?;
+    assert!(explained.stdout.contains("`--gpus 0`"), "{explained}");
+    fs::write(gate, "")?;
+    assert_eq!(cluster.wait_for_end_of("second")?, "Completed");
+    assert_eq!(log("second")?, "[0]\n");
+    Ok(())
+}
+
+#[test]
+fn an_optional_gpu_and_its_refusal_leave_a_run_all_cores_and_the_same_share() -> Result<()> {
+    let driver = TestHome::new()?;
+    let cluster = TestCluster::options().with_mock_gpus(&driver, 1)?.up()?;
+    for more in ["", "resources: {gpus: 0}"] {
+        let threads =
+            cluster.tidegate(["submit", &cluster.job(&job("echo $GOMAXPROCS", more))?, "--stream"])?;
+        assert_eq!(threads.succeeded()?.stdout.trim(), thread::available_parallelism()?.to_string());
+    }
+    let hold = cluster.job(&job("exec sleep 600", "resources: {gpus: 0}"))?;
+    cluster.tidegate(["submit", &hold, "--name", "many", "--count", "5"])?.succeeded()?;
+    let elements = || Ok(cluster.run("many")?["elements"].clone());
+    wait::until_value("four of five elements", elements, |now| now["running"] == 4 && now["queued"] == 1)?;
+    Ok(())
+}
+
+#[test]
+fn a_command_starts_without_the_gpu_that_an_outside_process_has_filled() -> Result<()> {
+    let driver = TestHome::new()?;
+    driver.write("used", "69632")?;
+    driver.write("processes", format!("GPU-0, {}, 69632\n", std::process::id()))?;
+    let cluster = TestCluster::options().with_mock_gpus(&driver, 1)?.up()?;
+    let sees = |more| cluster.job(&job("echo \"[$CUDA_VISIBLE_DEVICES]\"", more));
+    assert_eq!(cluster.tidegate(["submit", &sees("")?, "--stream"])?.succeeded()?.stdout, "[]\n");
+
+    cluster.tidegate(["submit", &sees("resources: {gpus: 1}")?, "--name", "train"])?.succeeded()?;
+    let explained = cluster.tidegate(["run", "explain", "train"])?.succeeded()?;
+    assert!(explained.stdout.contains("is used outside Tidegate (process"), "{explained}");
+    driver.write("processes", "")?;
+    driver.write("used", "0")?;
+    assert_eq!(cluster.wait_for_end_of("train")?, "Completed");
+    assert_eq!(cluster.tidegate(["run", "logs", "train"])?.stdout, "[0]\n");
     Ok(())
 }
 

@@ -139,7 +139,6 @@ String::new()
         self.forget_member()?;
         remove_file(&self.key_file())?;
         remove_file(&self.authority_file())?;
-        remove_file(&self.gpu_register())?;
         remove_folder(&self.environments())?;
         for node in self.list_nodes()? {
             remove_folder(&self.node(node))?;
@@ -193,11 +192,6 @@ String::new()
     /// Returns the folder in which environments are built, once for all nodes of the machine.
     pub(crate) fn environments(&self) -> PathBuf {
         self.0.join("environments")
-    }
-
-    /// Returns the path at which the machine's nodes record which GPUs are in use by runs.
-    pub(crate) fn gpu_register(&self) -> PathBuf {
-        self.0.join("gpus-in-use")
     }
 
     fn member_file(&self) -> PathBuf {

@@ -93,12 +93,7 @@ impl MachineFolder {
             if known.is_none() || !self.is_running()? {
                 config.pin_devices();
             }
-            config.machine_gpus = (own.gpus > 0).then(|| MachineGpus {
-                count: own.gpus as usize,
-                register: self.gpu_register(),
-                // A node that offers GPUs does not lend free ones to runs that request none.
-                lend_free: gpu_milli == 0,
-            });
+            config.machine_gpus = (own.gpus > 0).then_some(MachineGpus { count: own.gpus as usize });
         }
         // Fall back to the default settings rather than fail to install the node.
         let settings: NodeSettings =
@@ -208,7 +203,7 @@ mod tests {
         folder.install("m1", &[], &member(&ca, &key, DAY * 30), Some(&own)).unwrap();
         let config = folder.worker(6).unwrap();
         assert_eq!((config.node, config.machine_gpus.as_ref().unwrap().count), (6, 2));
-        assert!(config.environments.contains_key("sk") && !config.machine_gpus.unwrap().lend_free);
+        assert!(config.environments.contains_key("sk"));
         assert!(config.preparation.conda && config.preparation.outside.allowed);
         let certificate = || Identity::load(&config.identity).unwrap().pem().to_owned();
         let first = certificate();

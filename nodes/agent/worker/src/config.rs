@@ -107,16 +107,10 @@ pub struct Capacity {
     pub gpu_milli: u32,
 }
 
-/// The GPUs of a machine, which its nodes share.
+/// The GPUs of a machine, which its nodes share. The files of earlier releases have further keys here.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(deny_unknown_fields)]
 pub struct MachineGpus {
     pub count: usize,
-    /// The file in which all nodes of the machine record the GPUs that runs hold.
-    pub register: PathBuf,
-    /// Whether runs that request no `gpus` see the GPUs that no run holds. Otherwise such runs see no GPU, if the node
-    /// offers any.
-    pub lend_free: bool,
 }
 
 /// The environment that a name or an image stands for.
@@ -240,9 +234,6 @@ impl WorkerConfig {
         }
         for path in paths.into_iter().chain(maybe.into_iter().flatten()).chain(venvs) {
             *path = folder.join(&*path);
-        }
-        if let Some(gpus) = &mut self.machine_gpus {
-            gpus.register = folder.join(&gpus.register);
         }
     }
 }

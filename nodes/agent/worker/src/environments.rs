@@ -81,7 +81,6 @@ pub(crate) struct NodeEnvironments {
 
 impl NodeEnvironments {
     pub(crate) fn new(config: &WorkerConfig, folder: PathBuf) -> Self {
-        let lends = config.machine_gpus.as_ref().is_none_or(|gpus| gpus.count > 0 && gpus.lend_free);
         Self {
             live: watch::Sender::new(Arc::new(LiveConfig::of(config))),
             settings: config.preparation.clone(),
@@ -89,7 +88,7 @@ impl NodeEnvironments {
             folder,
             uv: config.uv.clone(),
             passed: config.resolve_passed_variables(),
-            has_gpus: config.capacity.gpu_milli > 0 || lends,
+            has_gpus: config.capacity.gpu_milli > 0 || config.machine_gpus.is_none(),
             cuda: OnceCell::new(),
             node: config.folder.clone(),
             can_overlay: OnceLock::new(),

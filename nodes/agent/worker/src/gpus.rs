@@ -2,8 +2,7 @@
 //!
 //! The scheduler counts the GPUs of each node from 0. If several nodes are on one machine, all of them would use its
 //! first GPU. So a node claims as many GPUs as it offers, in a register that all nodes of one user share, and gives their
-//! numbers to its runs. A claim ends when the node's folder is deleted. In the same way a run's GPUs are noted in a
-//! register, for runs that name none and get those that are free.
+//! numbers to its runs. A claim ends when the node's folder is deleted.
 
 mod call_gate;
 #[cfg(test)]
@@ -62,10 +61,6 @@ pub(crate) struct NodeGpus {
     present: usize,
     /// The machine's numbers for the node's GPUs.
     numbers: Vec<usize>,
-    /// The register file in which nodes record the GPUs that runs hold.
-    in_use: Option<PathBuf>,
-    /// Whether runs that request no GPUs see those that no run holds.
-    lends_free: bool,
     limits: GpuLimits,
     /// The node's folder.
     folder: Option<PathBuf>,
@@ -128,17 +123,6 @@ impl WorkerConfig {
     }
 }
 
-/// The GPUs that a run sees.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) enum VisibleGpus {
-    /// All GPUs of the machine.
-    All,
-    /// The GPUs that the run has requested, by the machine's numbers.
-    Own(Vec<usize>),
-    /// The GPUs that no run has requested, by the machine's numbers.
-    Free(Vec<usize>),
-}
-
 impl NodeGpus {
     /// Claims GPUs for the node with this folder, or finds those that an earlier agent has claimed.
     pub(crate) fn claim(
@@ -157,14 +141,10 @@ impl NodeGpus {
                 Vec::new()
             }),
         };
-        let in_use = machine.map(|machine| machine.register.clone());
-        let lends_free = machine.is_some_and(|machine| machine.lend_free);
         let gpus = NodeGpus {
             offered,
             present,
             numbers,
-            in_use,
-            lends_free,
             limits,
             folder: Some(folder.to_owned()),
             probe: GpuProbe::default(),
@@ -177,59 +157,27 @@ impl NodeGpus {
         gpus
     }
 
-    /// Returns the environment variables that make the GPUs in `visible` visible to a run. `of_job` looks up the job's
-    /// own variables, whose device numbers select among the visible GPUs. This function may block.
+    /// Returns the environment variables that show a run `devices`, and no other GPU. `of_job` looks up the job's own
+    /// variables, whose device numbers select among those. This function may block.
     pub(crate) fn variables(
         &self,
-        visible: VisibleGpus,
+        devices: Devices,
         naming: GpuNaming<'_>,
         of_job: impl Fn(&str) -> Option<String>,
     ) -> Vec<(&str, String)> {
-        let seen = match visible {
-            VisibleGpus::All if self.limits.variables.is_empty() && self.limits.accelerator.is_none() => None,
-            VisibleGpus::Own(numbers) if naming.is_isolated => {
-                Some(self.list().at(&numbers).with_isolated_names())
-            }
-            VisibleGpus::All => Some(self.list()),
-            VisibleGpus::Own(numbers) | VisibleGpus::Free(numbers) => Some(self.list().at(&numbers)),
-        };
+        let has_limits = !self.limits.variables.is_empty() || self.limits.accelerator.is_some();
+        if devices.is_empty() && self.offered == 0 && self.present == 0 && !has_limits {
+            return Vec::new();
+        }
+        let own = self.select_devices(&self.list(), devices);
+        let seen = if naming.is_isolated { own.with_isolated_names() } else { own }.filter_visible(&of_job);
         // By default CUDA numbers GPUs fastest first, but `nvidia-smi` numbers them by PCI bus id, so make CUDA match.
-        let has_order = seen.is_some() || self.present > 0 && of_job(env_vars::CUDA_DEVICE_ORDER).is_none();
-        let order = has_order.then(|| (env_vars::CUDA_DEVICE_ORDER, "PCI_BUS_ID".to_owned()));
-        let Some(seen) = seen.map(|seen| seen.filter_visible(&of_job)) else {
-            return order.into_iter().collect();
-        };
+        let order = (env_vars::CUDA_DEVICE_ORDER, "PCI_BUS_ID".to_owned());
         let mut all: Vec<(&str, String)> =
-            seen.variables(naming.only_variable).into_iter().chain(order).collect();
+            seen.variables(naming.only_variable).into_iter().chain([order]).collect();
         let of_pool = self.limits.accelerator.iter().flat_map(|accelerator| &accelerator.variables);
         all.extend(of_pool.map(|(name, text)| (name.as_str(), seen.format_each(text))));
         all
-    }
-
-    /// Returns the GPUs that a run sees, and records its `devices` as in use. `names_gpus` is whether the run's job has
-    /// the key `gpus`, which may be 0. `attempt` is the run's folder, which must exist.
-    pub(crate) fn visible(&self, devices: Devices, names_gpus: bool, attempt: &Path) -> VisibleGpus {
-        self.mark_held(devices);
-        let own: Vec<usize> = devices.iter().map(|number| self.on_machine(number)).collect();
-        let sees_free = own.is_empty() && !names_gpus && self.lends_free;
-        if own.is_empty() && !sees_free {
-            let hides = self.offered > 0 || self.lends_free;
-            return if hides { VisibleGpus::Own(own) } else { VisibleGpus::All };
-        }
-        let Some(register) = &self.in_use else { return VisibleGpus::Own(own) };
-        let used = update(register, |entries| {
-            entries.extend(own.iter().map(|number| (*number, attempt.to_owned())));
-            entries.iter().map(|(number, _)| *number).collect::<Vec<_>>()
-        });
-        let used = used.unwrap_or_else(|error| {
-            tracing::warn!(%error, register = %register.display(), "cannot note or find out which GPUs are in use");
-            Vec::new()
-        });
-        match sees_free {
-            false => VisibleGpus::Own(own),
-            true if used.is_empty() => VisibleGpus::All,
-            true => VisibleGpus::Free((0..self.present).filter(|number| !used.contains(number)).collect()),
-        }
     }
 
     /// Returns the machine's number for the node's GPU `number`.
@@ -302,8 +250,6 @@ pub(crate) fn open_register(register: &Path) -> io::Result<File> {
 mod tests {
     use std::fs;
 
-    use tidegate_types::gpus::Gpus;
-
     use super::*;
 
     #[test]
@@ -335,39 +281,12 @@ mod tests {
     }
 
     #[test]
-    fn runs_that_request_no_gpus_see_the_free_ones() {
-        let temp = tempfile::tempdir().unwrap();
-        let attempt = |name: &str| {
-            let folder = temp.path().join(name);
-            fs::create_dir_all(&folder).unwrap();
-            folder
-        };
-        let gpus = |offered: usize| NodeGpus {
-            offered,
-            present: 3,
-            numbers: (0..offered).collect(),
-            in_use: Some(temp.path().join("in-use")),
-            lends_free: true,
-            ..NodeGpus::default()
-        };
-        let (none, two) = (Devices::default(), Gpus::idle(3).and_then(|gpus| gpus.unused(2)).unwrap());
-        let third = VisibleGpus::Free(vec![2]);
-        // Two nodes share a machine, and only the first one offers its GPUs.
-        let (offers, other) = (gpus(3), gpus(0));
-        assert_eq!(other.visible(none, false, &attempt("a")), VisibleGpus::All);
-        assert_eq!(offers.visible(two, true, &attempt("b")), VisibleGpus::Own(vec![0, 1]));
-        assert_eq!(offers.visible(none, false, &attempt("c")), third);
-        assert_eq!(other.visible(none, false, &attempt("d")), third);
-        assert_eq!(other.visible(none, true, &attempt("e")), VisibleGpus::Own(Vec::new()), "`gpus: 0`");
-        fs::remove_dir(attempt("b")).unwrap();
-        assert_eq!(offers.visible(none, false, &attempt("f")), VisibleGpus::All);
-    }
-
-    #[test]
-    fn gpu_pool_node_hides_gpus_from_runs_that_request_none() {
-        let gpus = |offered| NodeGpus { offered, present: 2, ..NodeGpus::default() };
-        let visible = |offered| gpus(offered).visible(Devices::default(), false, Path::new("/"));
-        assert_eq!(visible(2), VisibleGpus::Own(Vec::new()));
-        assert_eq!(visible(0), VisibleGpus::All);
+    fn a_run_without_gpus_sees_none_even_if_its_node_offers_none() {
+        for offered in [0, 2] {
+            let gpus = NodeGpus { offered, present: 2, ..NodeGpus::default() };
+            gpus.update_list(Some("GPU 0: A100 (UUID: GPU-a)\nGPU 1: A100 (UUID: GPU-b)\n"));
+            let variables = gpus.variables(Devices::NONE, GpuNaming::default(), |_| None);
+            assert_eq!(variables[0], ("CUDA_VISIBLE_DEVICES", String::new()));
+        }
     }
 }

@@ -92,7 +92,7 @@ pub struct PoolView {
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub warnings: Vec<String>,
     /// Settings for the pool's provider, as they were given, the rules `on_stall` and `on_idle_gpus`, `fallback_after`,
-    /// `defaults`, `limits`, `classes`, `yield_after`, `defragment`, `foreign_gpus`, `isolate_gpus` and `gpu_variable`.
+    /// `defaults`, `limits`, `classes`, `yield_after`, `defragment`, `isolate_gpus` and `gpu_variable`.
     /// Durations are in seconds.
     #[serde(default, skip_serializing_if = "serde_json::Value::is_null")]
     pub tidegate: serde_json::Value,

@@ -20,7 +20,7 @@ pub enum NoteKind {
     PreparationTimeout,
     /// The note names the process that failed first in a distributed run. Every instance has the same note.
     FirstFailure,
-    /// A process outside Tidegate was using a GPU of the attempt, or the attempt used a GPU that it was not given.
+    /// The attempt used a GPU that it was not given.
     GpuConflict,
     /// A GPU of the attempt lowered its clocks because of heat or a lack of power.
     GpuThrottled,

@@ -1,5 +1,6 @@
-//! Warns of jobs that do not use their GPUs as their authors expect.
+//! Finds jobs that do not use their GPUs as their authors expect.
 
+use crate::error::{AdmissionError, AdmissionFault};
 use tidegate_os::env_vars::PET_NNODES;
 use tidegate_scheduler::command::Submit;
 use tidegate_scheduler::resources::Need;
@@ -8,15 +9,29 @@ use tidegate_wire::usage::LONE_TRAINING;
 
 const VARIABLE: &str = "CUDA_VISIBLE_DEVICES";
 
-/// Returns a warning if the job's command sets `CUDA_VISIBLE_DEVICES` to numbers, or if the job's variable names a GPU
-/// beyond those of the run.
+/// Returns the most GPUs that a run sees, or `None` if that is the number of its node's, or if it sees none.
+fn count_visible_gpus(job: &CommandJob, submit: &Submit) -> Option<u32> {
+    let requested = job.resources.as_ref().and_then(|resources| resources.gpus);
+    let optional = submit.settings.has_optional_gpu.then_some(1);
+    requested.map(|gpus| gpus.milli().div_ceil(1000)).or(optional).filter(|gpus| *gpus > 0)
+}
+
+/// Refuses a job whose `CUDA_VISIBLE_DEVICES` names a GPU beyond those of the run, which would compute without it.
+pub(crate) fn check_gpu_variable(job: &CommandJob, submit: &Submit) -> Result<(), AdmissionError> {
+    let (Some(gpus), Some(value)) = (count_visible_gpus(job, submit), job.environment_variables.get(VARIABLE)) else {
+        return Ok(());
+    };
+    let value = value.to_text();
+    let mut numbers = value.split(',').filter_map(|entry| entry.trim().parse::<u32>().ok());
+    let Some(number) = numbers.find(|number| *number >= gpus) else { return Ok(()) };
+    Err(AdmissionError::new(AdmissionFault::UnheldGpu { number, gpus }, format!("job.environment_variables.{VARIABLE}")))
+}
+
+/// Returns a warning if the job's command sets `CUDA_VISIBLE_DEVICES` to numbers.
 ///
 /// A node translates the job's variable to the run's own GPUs, but cannot do that for one that the command sets.
-pub(crate) fn gpu_warning(job: &CommandJob) -> Option<String> {
-    let gpus = job.resources.as_ref()?.gpus?.milli().div_ceil(1000);
-    if gpus == 0 {
-        return None;
-    }
+pub(crate) fn gpu_warning(job: &CommandJob, submit: &Submit) -> Option<String> {
+    count_visible_gpus(job, submit)?;
     let mut set = job.command.split(VARIABLE).skip(1).filter_map(|rest| rest.strip_prefix('='));
     if set.any(|value| value.trim_start_matches(['"', '\'']).starts_with(|c: char| c.is_ascii_digit())) {
         if job.tidegate.slurm.is_some() {
@@ -30,15 +45,7 @@ pub(crate) fn gpu_warning(job: &CommandJob) -> Option<String> {
              `environment_variables`, where the numbers count within the run's own GPUs"
         ));
     }
-    let value = job.environment_variables.get(VARIABLE)?.to_text();
-    let beyond = value
-        .split(',')
-        .filter_map(|entry| entry.trim().parse::<u32>().ok())
-        .find(|number| *number >= gpus)?;
-    Some(format!(
-        "{VARIABLE} names GPU {beyond}, which the run will not see: the numbers count from 0 within the run's own GPUs, and it \
-         asks for {gpus}; remove the variable"
-    ))
+    None
 }
 
 /// Returns a warning if the job has requirements for its GPUs, but requests none.

@@ -33,6 +33,7 @@ mod locality;
 mod model_inputs;
 mod obvious_pool;
 mod once_cache;
+mod optional_gpu;
 mod passwords;
 mod pipeline;
 mod pool_fit;

@@ -8,12 +8,13 @@ use crate::data::job_paths;
 use crate::earlier_job::EarlierJob;
 use crate::environment::{KnownEnvironments, complete_environment};
 use crate::error::{AdmissionError, AdmissionFault, PathError};
-use crate::gpu_numbers::{gpu_warning, warn_if_no_gpu, warn_if_training_alone};
+use crate::gpu_numbers::{check_gpu_variable, gpu_warning, warn_if_no_gpu, warn_if_training_alone};
 use crate::image_digest::ImageDigests;
 use crate::job::{self, CheckedSubmission};
 use crate::limit_warnings::{KnownLimits, check_limits, load_limits};
 use crate::obvious_pool::{ObviousPools, PoolProbe};
 use crate::once_cache::OnceCache;
+use crate::optional_gpu::{OptionalGpuPools, has_optional_gpu};
 use crate::passwords::find_exposed_password;
 use crate::pool_fit::{
     RequestedMachines, choose_machines, choose_partitions, needs_whole_nodes, raise_script_cpus,
@@ -96,6 +97,7 @@ pub struct SharedLookups {
     machine_searches: MachineSearches,
     limits: KnownLimits,
     obvious_pools: ObviousPools,
+    optional_gpu_pools: OptionalGpuPools,
     pool_mounts: job_paths::KnownPoolMounts,
     /// Whether each workspace has reached its storage limit.
     full_storage: OnceCache<String, bool>,
@@ -252,7 +254,6 @@ impl<'a> Submissions<'a> {
             )
             .await?,
         );
-        warnings.extend(gpu_warning(&request.job));
         let alone = warn_if_training_alone(&request.job);
         if request.job.tidegate.slurm.is_some() {
             // A batch script runs on its first node only, so its `torchrun` may be just one of its steps.
@@ -301,7 +302,7 @@ impl<'a> Submissions<'a> {
         }
         if submit.pool.is_none()
             && submit.scheduling.serverless.is_none()
-            && load_choice(controller, &self.lookups.machine_choices, &submit).await?.1
+            && load_choice(controller, &self.lookups.machine_choices, &submit, submit.need).await?.1
         {
             let (machines, has_parent) =
                 (machines.as_ref(), is_step || submit.settings.tree.parent.is_some());
@@ -311,6 +312,7 @@ impl<'a> Submissions<'a> {
         }
         let (imitated, of_pool) = self.fit_to_pool(&pinned, machines, &mut submit).await?;
         warnings.extend(of_pool);
+        warnings.extend(self.check_gpu_numbers(&pinned, &submit)?);
         if let Some(data) =
             job_paths::resolve_pool_data(admission, &self.lookups.pool_mounts, &submit).await?
         {
@@ -331,6 +333,13 @@ impl<'a> Submissions<'a> {
         let job = Box::new(submit);
         warnings.extend(check_limits(self, &self.lookups.limits, &job, &pinned).await?);
         Ok(AdmittedCommand { job, pinned, warnings })
+    }
+
+    fn check_gpu_numbers(&self, job: &CommandJob, submit: &Submit) -> Result<Option<String>, AdmissionError> {
+        if self.provenance == JobProvenance::Request {
+            check_gpu_variable(job, submit)?;
+        }
+        Ok(gpu_warning(job, submit))
     }
 
     async fn load_rented_sizes(
@@ -362,7 +371,7 @@ impl<'a> Submissions<'a> {
         if is_whole {
             Box::pin(reserve_whole_nodes(controller, submit)).await?;
         }
-        let imitated = choose_this_machine(controller, &self.lookups.machine_choices, submit).await?;
+        let imitated = choose_this_machine(controller, &self.lookups.machine_choices, pinned, submit).await?;
         if pinned.tidegate.slurm.is_some() && !is_whole {
             Box::pin(raise_script_cpus(controller, self.user, pinned, submit)).await?;
         }
@@ -383,6 +392,10 @@ impl<'a> Submissions<'a> {
                 submit,
             ))
             .await?;
+        }
+        if imitated.is_none() {
+            let known = &self.lookups.optional_gpu_pools;
+            submit.settings.has_optional_gpu = has_optional_gpu(controller, known, pinned, submit).await?;
         }
         Ok((imitated, warnings))
     }

@@ -10,6 +10,7 @@ use tidegate_scheduler::resources::{Need, Resources, VmSize};
 use tidegate_scheduler::run_rules::{RunRules, find_spare_capacity};
 use tidegate_scheduler::state::pools::{DEFAULT_POOL, Pool, THIS_MACHINE, plain_share};
 use tidegate_scheduler::{Core, State};
+use tidegate_spec::{CommandJob, JobResources};
 
 /// The vCPU counts of common VM sizes, which have 4 GiB of memory for each vCPU.
 const COMMON_VCPU: [u32; 8] = [2, 4, 8, 16, 32, 48, 64, 96];
@@ -31,13 +32,22 @@ pub(crate) type MachineChoices = OnceCache<(String, Option<String>, Need, u64), 
 pub(crate) async fn choose_this_machine(
     controller: &Controller,
     known: &MachineChoices,
+    job: &CommandJob,
     submit: &mut Submit,
 ) -> Result<Option<Serverless>, Stopping> {
     let names_other = submit.pool.as_ref().is_some_and(|pool| !pool.eq_ignore_ascii_case(DEFAULT_POOL));
     if names_other || submit.scheduling.serverless.is_some() {
         return Ok(None);
     }
-    match load_choice(controller, known, submit).await?.0 {
+    // `gpus: 0` only declines the optional GPU. Without a share, all such runs would start at once.
+    if job.resources.as_ref().is_some_and(JobResources::only_declines_gpus)
+        && let LocalPoolChoice::Share(share) =
+            load_choice(controller, known, submit, Need::WholeNode).await?.0
+    {
+        submit.need = Need::Part(share);
+        return Ok(None);
+    }
+    match load_choice(controller, known, submit, submit.need).await?.0 {
         LocalPoolChoice::AsRequested => {}
         LocalPoolChoice::Pool(pool) => submit.pool = Some(pool),
         LocalPoolChoice::Share(share) => submit.need = Need::Part(share),
@@ -48,13 +58,14 @@ pub(crate) async fn choose_this_machine(
     Ok(None)
 }
 
-/// Returns the entry of [`MachineChoices`] for a run.
+/// Returns the entry of [`MachineChoices`] for a run with `need`.
 pub(crate) async fn load_choice(
     controller: &Controller,
     known: &MachineChoices,
     submit: &Submit,
+    need: Need,
 ) -> Result<(LocalPoolChoice, bool), Stopping> {
-    let members = match (submit.scheduling.gang, submit.need) {
+    let members = match (submit.scheduling.gang, need) {
         (None, _) => 1,
         // Count at least two members, so that an elastic run with a minimum of one gets whole nodes and not a plain
         // run's share.
@@ -62,7 +73,6 @@ pub(crate) async fn load_choice(
         (Some(_), Need::Part(_)) => u64::from(submit.count),
     };
     let workspace = submit.workspace.clone();
-    let need = submit.need;
     let names_pool = submit.pool.is_some();
     let question = (workspace.clone(), submit.pool.clone(), need, members);
     let choose = move |core: &Core| {

@@ -14,7 +14,7 @@ use tidegate_scheduler::time::WallMicros;
 use tidegate_scheduler::{Core, State};
 
 /// Returns the thousandths of the GPU `device` that are free, provided that `node` accepts runs. Every view counts
-/// with this function. A foreign GPU is not free, even if its pool gives it out as a last resort.
+/// with this function. A foreign GPU is not free, even if it is given out as a last resort.
 pub(crate) fn count_free_milli(state: &State, id: NodeId, node: &Node, device: usize) -> u32 {
     let free = node.gpus.free().get(device).filter(|_| find_issue(state, id, device).is_none());
     let free = free.copied().map_or(0, u32::from);
@@ -30,7 +30,7 @@ fn find_issue(state: &State, node: NodeId, device: usize) -> Option<GpuIssueView
     let (condition, reason) = match state.find_gpu_outage(node, device) {
         Some(GpuOutage::Unhealthy(reason)) => (GpuState::Unhealthy, reason),
         Some(GpuOutage::Drained(reason)) => (GpuState::Drained, reason),
-        // A GPU that a foreign process uses is reported whether or not its pool excludes it.
+        // A GPU that a foreign process uses is reported even if that use is small.
         _ => (GpuState::Foreign, state.gpu_records(node).get(device)?.foreign_use.as_deref()?),
     };
     Some(GpuIssueView { device: device as u32, state: condition, reason: to_known(reason) })

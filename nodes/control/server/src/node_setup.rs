@@ -9,14 +9,11 @@ use tidegate_controller::{NodeSetup, SetUpNode};
 use tidegate_os::atomic_file::{self, Durability, PRIVATE};
 use tidegate_os::program;
 use tidegate_os::search_path::find_uv;
-use tidegate_scheduler::state::pools::THIS_MACHINE;
 use tidegate_transport::tls::CaCert;
 use tidegate_worker::{Machine, MachineGpus, WorkerConfig};
 
 /// The directory in which environments are built, once for all local nodes.
 const ENVIRONMENTS: &str = "environments";
-/// The file in which all local nodes record the GPUs that runs are using.
-const GPUS_IN_USE: &str = "gpus-in-use";
 
 /// Returns the callback that writes a local node's `worker.toml` and the files that it refers to. The directory
 /// `shared` holds what all local nodes share.
@@ -64,13 +61,7 @@ fn write(config: &ServerConfig, shared: &Path, setup: NodeSetup<'_>) -> Result<(
     worker.environments = config.environments.clone();
     worker.environments_folder = Some(shared.join(ENVIRONMENTS));
     let count = config.machine_gpus() as usize;
-    worker.machine_gpus = (count > 0).then(|| MachineGpus {
-        count,
-        register: shared.join(GPUS_IN_USE),
-        // A simulated VM with GPUs does not lend free GPUs to runs that request none. The server's own machine does,
-        // and so do VMs without GPUs.
-        lend_free: size.capacity.gpu_milli == 0 || size.name == THIS_MACHINE,
-    });
+    worker.machine_gpus = (count > 0).then_some(MachineGpus { count });
     // Pass each variable with its value, because the agent does not inherit the server's whole environment.
     let with_value = |name: &String| Some(format!("{name}={}", std::env::var(name).ok()?));
     worker.pass_environment = config.workers.pass_environment.iter().filter_map(with_value).collect();

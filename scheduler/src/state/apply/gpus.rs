@@ -1,12 +1,13 @@
 //! Applies the reports about individual GPUs, and their drains. Runs that already use an affected GPU continue.
 
 mod failures;
+pub(crate) mod optional;
 
 use super::client::CommandReply;
 use super::{ApplyContext, IndexUpdate, State};
 use crate::command::Outcome;
 use crate::gpu_record::GpuRecord;
-use crate::ids::{NodeId, PoolId};
+use crate::ids::NodeId;
 use crate::limits::agreed;
 use crate::refusal::Refusal;
 use crate::state::gpus::GpuInventory;
@@ -70,11 +71,9 @@ impl State {
         context.touch(IndexUpdate::Node(id));
     }
 
-    /// Marks the GPU nodes of `pool` for an index update, because the pool's policy for GPUs with foreign use may have
-    /// changed.
-    pub(super) fn touch_gpu_nodes(&self, pool: PoolId, context: &mut ApplyContext<'_>) {
-        for (id, _) in self.gpus.iter().filter(|(id, _)| self.node(*id).is_some_and(|node| node.pool == pool))
-        {
+    /// Marks the nodes with GPUs for an index update, because the rule for foreign use may have changed.
+    pub(super) fn touch_gpu_nodes(&self, context: &mut ApplyContext<'_>) {
+        for (id, _) in self.gpus.iter() {
             context.touch(IndexUpdate::Node(id));
         }
     }

@@ -54,7 +54,10 @@ impl State {
             PlanCommand::ReleaseNode { node, reason } => self.release_node(*node, *reason, context),
             PlanCommand::ForgetController { id } => self.forget_controller(*id, context),
             PlanCommand::Promote { runs } => self.promote(runs, context),
-            PlanCommand::RaiseVersion { to } => self.raise_version(*to),
+            PlanCommand::RaiseVersion { to } => {
+                self.touch_gpu_nodes(context);
+                self.raise_version(*to)
+            }
             PlanCommand::Forget { runs } => self.forget(runs, context),
             PlanCommand::Vacate { node } => self.vacate(*node, context).is_some(),
             PlanCommand::Displace { by, victims, cause } => {
@@ -273,7 +276,7 @@ impl State {
             is_leased: is_on_machine && !survives,
             unix_user: self.users.unix_user(self.owner(attempt.slot.run)).map(Into::into),
             settings: self.build_attempt_settings(attempt.slot.run),
-            gpu_policy: self.find_gpu_policy(run.pool).cloned().unwrap_or_default(),
+            gpu_policy: self.build_gpu_policy(run.pool, attempt.granted_devices()),
             is_alone: self.isolation(attempt.node) == Isolation::OneUser,
             tenant: self.find_tenant(self.owner(attempt.slot.run)),
         })

@@ -49,7 +49,7 @@ impl State {
         if is_reordered {
             self.rank_runs_again(id, context);
         }
-        self.touch_gpu_nodes(id, context);
+        self.touch_gpu_nodes(context);
         context.touch(IndexUpdate::Pool(id));
         Ok(Outcome::Done)
     }

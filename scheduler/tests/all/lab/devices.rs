@@ -1,6 +1,6 @@
 //! Single GPUs: their models, their health, their foreign use and their links.
 
-use super::support::{list_places, report_gpus, set_options, with_time};
+use super::support::{list_places, report_gpus, with_time};
 use super::{
     A100, RTX, build_array, build_gang, build_job, complete, count_running, create_lab, list_attempts,
     set_preemption, set_quota, settle, submit,
@@ -61,11 +61,13 @@ fn only_a_changed_gpu_report_is_written_to_the_log() {
 }
 
 #[test]
-fn a_gpu_in_foreign_use_is_chosen_last_or_never_if_excluded() {
-    for (excludes, expected) in [(false, 4), (true, 3)] {
+fn a_gpu_in_foreign_use_is_chosen_last_or_never_if_that_use_is_large() {
+    for (is_small, expected) in [(true, 4), (false, 3)] {
         let mut cluster = create_lab(&[(2, A100), (2, A100)]);
-        report_gpus(&mut cluster, 1, &[A100; 2], |records| records[0].foreign_use = Some("python".into()));
-        set_options(&mut cluster, |options| options.gpus.excludes_foreign = excludes);
+        report_gpus(&mut cluster, 1, &[A100; 2], |records| {
+            records[0].foreign_use = Some("python".into());
+            records[0].is_foreign_use_small = is_small;
+        });
         submit(&mut cluster, build_array("array", "ann", 4));
         let places = list_places(&cluster, "array");
         assert_eq!(places.len(), expected);

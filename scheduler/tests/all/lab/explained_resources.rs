@@ -74,9 +74,6 @@ fn follow_suggestion(cluster: &mut ManualCluster, user: &str, command: &str) {
 #[test]
 fn explain_reports_out_of_service_gpus_and_does_not_count_them_as_free() {
     let mut cluster = create_lab(&[(4, A100)]);
-    let mut options = PoolOptions::default();
-    options.gpus.excludes_foreign = true;
-    set_options(&mut cluster, "lab", options);
     let mut records = build_records(&[(A100, 80); 4]);
     records[0].health = GpuHealth::Unhealthy("it fell off the bus".into());
     records[1].foreign_use = Some("python, process 41".into());
@@ -89,7 +86,7 @@ fn explain_reports_out_of_service_gpus_and_does_not_count_them_as_free() {
     it needs 2 GPU; the only ready node of pool lab has 32 vCPU, 65536 MiB, 1 GPU free
     it lacks GPUs: node n1 on machine m1 comes closest (whole GPUs: 2 needed, 1 free)
     GPU 0 of node n1 on machine m1 is unhealthy (it fell off the bus); `tidegate gpu list` shows all GPUs
-    GPU 1 of node n1 on machine m1 is used outside Tidegate (python, process 41), and pool lab excludes such GPUs; `tidegate gpu list` shows all GPUs
+    GPU 1 of node n1 on machine m1 is used outside Tidegate (python, process 41); `tidegate gpu list` shows all GPUs
     GPU 2 of node n1 on machine m1 is drained (fan); an operator can let runs start there again
     ");
     follow_suggestion(&mut cluster, "admin", "tidegate node resume n1 --gpu 2");

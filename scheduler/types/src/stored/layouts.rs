@@ -5,6 +5,7 @@
 //! field can use `skip_serializing_if` instead.
 
 use crate::access::User;
+use crate::gpu_record::GpuRecord;
 use crate::job::{AttemptSettings, JobSettings, RunRepair};
 use crate::message::{Assignment, ResumeOrder};
 use crate::policy::PoolOptions;
@@ -94,6 +95,12 @@ layout!(JobSettings always { owner, keep_until, require, survives_silence } then
     partitions if partitions.is_some(),
     scratch if !scratch.is_empty(),
     build_tools if !build_tools.is_empty(),
+    has_optional_gpu if *has_optional_gpu,
+});
+
+layout!(GpuRecord always { uuid, model, memory_mib, links, health, foreign_use } then {
+    is_exclusive if *is_exclusive,
+    is_foreign_use_small if *is_foreign_use_small,
 });
 
 layout!(PoolOptions always { fallback_after, rules, classes, gpus, yield_after, defragments } then {

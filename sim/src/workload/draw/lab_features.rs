@@ -29,7 +29,8 @@ const SAVING: &str = "-saving";
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct LabFeatures {
     pub(crate) has_gpu_records: bool,
-    excludes_foreign: bool,
+    /// Whether foreign use takes GPUs out of service: by its size, or before machine version 8 by the pool's option.
+    pub(crate) excludes_foreign: bool,
     has_bookings: bool,
     has_earliest_starts: bool,
     predicts: bool,

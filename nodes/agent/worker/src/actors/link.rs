@@ -8,6 +8,7 @@ use actix::{
 };
 use tidegate_transport::{close::CloseCode, endpoint::Endpoint, link::Link};
 use tidegate_types::build_tools::BUILD_TOOLS_PROTOCOL;
+use tidegate_types::gpu_record::SMALL_FOREIGN_USE_PROTOCOL;
 use tidegate_types::isolation::ISOLATION_PROTOCOL;
 use tidegate_types::message::{FromWorker, OUTLOOK_PROTOCOL};
 use tidegate_wire::bulk::TUNNEL_PROTOCOL;
@@ -359,7 +360,7 @@ impl Handler<SendToLeader> for ControllerLinksActor {
 
     fn handle(
         &mut self,
-        SendToLeader { link, message }: SendToLeader,
+        SendToLeader { link, mut message }: SendToLeader,
         _: &mut Context<ControllerLinksActor>,
     ) {
         let needed = match message {
@@ -369,8 +370,14 @@ impl Handler<SendToLeader> for ControllerLinksActor {
             FromNode::Say(FromWorker::MissingTools(_)) => BUILD_TOOLS_PROTOCOL,
             _ => 0,
         };
-        if self.open.get(&link).map_or(0, |(_, open)| open.protocol()) < needed {
+        let protocol = self.open.get(&link).map_or(0, |(_, open)| open.protocol());
+        if protocol < needed {
             return;
+        }
+        if let FromNode::Say(FromWorker::Gpus(records)) = &mut message
+            && protocol < SMALL_FOREIGN_USE_PROTOCOL
+        {
+            records.iter_mut().for_each(|record| record.is_foreign_use_small = false);
         }
         if let Some(sender) = self.sender.as_ref().filter(|sender| sender.id() == link) {
             sender.send(message);

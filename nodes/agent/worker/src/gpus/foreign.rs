@@ -14,11 +14,9 @@ use super::smi_output::clean_text;
 
 /// The memory in MiB that other processes must hold to make a GPU foreign. A desktop holds a few hundred MiB.
 pub(super) const FOREIGN_MIB: u64 = 1024;
-/// The memory use of other processes, in MiB, below which a foreign GPU counts as free again after `CONFIRM_AFTER`.
-const FREE_MIB: u64 = 768;
 /// How long a change must last, so that a single reading decides nothing.
 const CONFIRM_AFTER: Duration = Duration::from_millis(1500);
-/// How long the memory use must stay between `FREE_MIB` and `FOREIGN_MIB` before the GPU counts as free again.
+/// How long the memory use must stay only a little below a threshold before that counts.
 const SLOW_RELEASE_AFTER: Duration = Duration::from_secs(60);
 /// The driver may take this long to free the memory of a run that has ended.
 const SETTLE_TIME: Duration = Duration::from_secs(5);
@@ -81,14 +79,52 @@ fn describe_process(pid: i32) -> Option<String> {
     Some(format!("process {pid} ({name}) of {user}"))
 }
 
+/// The memory that other processes hold at one reading, in MiB.
+#[derive(Clone, Copy)]
+struct ForeignMemory {
+    /// What is enough to exceed a threshold at once.
+    known: u64,
+    /// What is enough if another reading confirms it.
+    likely: u64,
+    /// What must fall below a threshold to clear it.
+    possible: u64,
+}
+
+/// Whether the foreign memory of a GPU has reached a threshold, with hysteresis.
+#[derive(Debug, Default)]
+struct Threshold {
+    is_reached: bool,
+    /// The time since which the readings have contradicted `is_reached`, or `None` if they agree with it.
+    contradicted_since: Option<Instant>,
+    /// Whether the next reading can confirm a change.
+    is_changing: bool,
+}
+
+impl Threshold {
+    fn observe(&mut self, memory: ForeignMemory, mib: u64, now: Instant) {
+        let delay = match self.is_reached {
+            false if memory.known >= mib => Some(Duration::ZERO),
+            false => (memory.likely >= mib).then_some(CONFIRM_AFTER),
+            true if memory.possible < mib / 4 * 3 => Some(CONFIRM_AFTER),
+            true => (memory.possible < mib).then_some(SLOW_RELEASE_AFTER),
+        };
+        self.contradicted_since = delay.map(|_| self.contradicted_since.unwrap_or(now));
+        if self.contradicted_since.zip(delay).is_some_and(|(since, delay)| now >= since + delay) {
+            self.contradicted_since = None;
+            self.is_reached = !self.is_reached;
+        }
+        self.is_changing = self.contradicted_since.is_some() && delay == Some(CONFIRM_AFTER);
+    }
+}
+
 /// The foreign use of one GPU over time.
 #[derive(Debug, Default)]
 pub(super) struct ForeignUse {
     process: Option<String>,
-    /// The time since which the readings have contradicted `process`, or `None` if they agree with it.
-    contradicted_since: Option<Instant>,
-    /// Whether the next reading can confirm a change of `process`.
-    is_changing: bool,
+    /// `FOREIGN_MIB`, from which the GPU is chosen last.
+    noticeable: Threshold,
+    /// More than a quarter of the memory, from which the GPU gets no run.
+    large: Threshold,
     /// When an attempt last held the GPU.
     held_at: Option<Instant>,
 }
@@ -101,33 +137,32 @@ impl ForeignUse {
 
     /// Returns whether a change is waiting for another reading to confirm it.
     pub(super) fn is_changing(&self) -> bool {
-        self.is_changing
+        self.noticeable.is_changing || self.large.is_changing
+    }
+
+    /// Returns whether the use leaves too little memory for a run.
+    pub(super) fn is_large(&self) -> bool {
+        self.large.is_reached
     }
 
     pub(super) fn mark_held(&mut self, now: Instant) {
         self.held_at = Some(now);
     }
 
-    /// Adds a reading that was started at `now`.
-    pub(super) fn observe(&mut self, occupancy: &GpuOccupancy, now: Instant) {
+    /// Adds a reading that was started at `now`. `total_mib` is the memory of the GPU, if it is known.
+    pub(super) fn observe(&mut self, occupancy: &GpuOccupancy, total_mib: Option<u64>, now: Instant) {
         let GpuOccupancy { strangers, unexplained_mib } = occupancy;
-        let known_mib = strangers.iter().map(|(_, mib)| *mib).fold(0, u64::saturating_add);
-        let possible_mib = known_mib.saturating_add(*unexplained_mib);
+        let known = strangers.iter().map(|(_, mib)| *mib).fold(0, u64::saturating_add);
+        let possible = known.saturating_add(*unexplained_mib);
         // While a run holds the GPU, unattributed memory may belong to that run, so it neither sets nor clears foreign
         // use.
         let is_held = self.held_at.is_some_and(|at| now < at + SETTLE_TIME);
-        let delay = match self.process {
-            None if known_mib >= FOREIGN_MIB => Some(Duration::ZERO),
-            None => (!is_held && possible_mib >= FOREIGN_MIB).then_some(CONFIRM_AFTER),
-            Some(_) if possible_mib < FREE_MIB => Some(CONFIRM_AFTER),
-            Some(_) => (possible_mib < FOREIGN_MIB).then_some(SLOW_RELEASE_AFTER),
-        };
-        self.contradicted_since = delay.map(|_| self.contradicted_since.unwrap_or(now));
-        if self.contradicted_since.zip(delay).is_some_and(|(since, delay)| now >= since + delay) {
-            self.contradicted_since = None;
-            self.process = self.process.is_none().then(|| UNKNOWN_PROCESS.to_owned());
-        }
-        self.is_changing = self.contradicted_since.is_some() && delay == Some(CONFIRM_AFTER);
+        let memory = ForeignMemory { known, likely: if is_held { known } else { possible }, possible };
+        self.noticeable.observe(memory, FOREIGN_MIB, now);
+        self.large.observe(memory, total_mib.map_or(u64::MAX, |mib| FOREIGN_MIB.max(mib / 4 + 1)), now);
+
+        let is_foreign = self.noticeable.is_reached;
+        self.process = is_foreign.then(|| self.process.take().unwrap_or_else(|| UNKNOWN_PROCESS.to_owned()));
         // Keep reporting the same process while it exists, even if another one uses more memory.
         if let Some(process) = &mut self.process
             && strangers.iter().all(|(name, _)| name != process)
@@ -143,7 +178,7 @@ mod tests {
     use super::*;
 
     /// Feeds one reading every two seconds: the MiB of a known stranger, the unexplained MiB, and whether a run holds the GPU.
-    /// Returns `F` for each reading after which the GPU is foreign.
+    /// Returns `F` for each reading after which a GPU of 80,000 MiB is foreign, and `L` if that use is large.
     fn follow(readings: &[(u64, u64, bool)]) -> String {
         let mut state = ForeignUse::default();
         let mut now = Instant::now();
@@ -153,8 +188,8 @@ mod tests {
                 state.mark_held(now);
             }
             let strangers = (known_mib > 0).then(|| ("python".to_owned(), known_mib)).into_iter().collect();
-            state.observe(&GpuOccupancy { strangers, unexplained_mib }, now);
-            if state.process().is_some() { 'F' } else { '.' }
+            state.observe(&GpuOccupancy { strangers, unexplained_mib }, Some(80_000), now);
+            state.process().map_or('.', |_| if state.is_large() { 'L' } else { 'F' })
         };
         readings.iter().map(step).collect()
     }
@@ -181,6 +216,14 @@ mod tests {
         let (above, below) = ((1100, 0, false), (900, 0, false));
         assert_eq!(follow(&[above, below, below, above, below, below]), "FFFFFF");
         assert!(follow(&[&[above], &[below; 40][..]].concat()).ends_with('.'));
+    }
+
+    #[test]
+    fn foreign_use_is_large_above_a_quarter_of_the_memory_and_not_by_a_runs_own() {
+        let known = |mib| (mib, 0, false);
+        assert_eq!(follow(&[20_000, 20_001, 19_000, 19_000, 9000, 9000].map(known)), "FLLLFF");
+        assert_eq!(follow(&[(2000, 60_000, true); 3]), "FFF");
+        assert_eq!(follow(&[(0, 60_000, false); 2]), ".L");
     }
 
     #[test]

@@ -10,7 +10,11 @@ use std::{
 
 use serde::{Serialize, de::DeserializeOwned};
 use tidegate_os::atomic_file::{self, Durability, PRIVATE};
-use tidegate_types::{gpu_record::GpuRecord, gpus::Devices, message::Assignment};
+use tidegate_types::{
+    gpu_record::GpuRecord,
+    gpus::Devices,
+    message::{Assignment, End},
+};
 use tidegate_wire::{
     note::{Note, NoteKind},
     usage::AttemptUsage,
@@ -119,6 +123,7 @@ impl NodeGpus {
         let complete = |state: &GpuDeviceState| {
             let mut record = state.record.clone();
             record.foreign_use = state.foreign.process().map(str::to_owned);
+            record.is_foreign_use_small = record.foreign_use.is_some() && !state.foreign.is_large();
             record
         };
         inventory.is_inspected.then(|| inventory.devices.iter().map(complete).collect())
@@ -143,17 +148,19 @@ impl NodeGpus {
         self.lock_inventory().is_suspect = true;
     }
 
-    /// Returns a note for each GPU in `devices` that a process outside Tidegate uses.
-    pub(crate) fn describe_foreign_use(&self, devices: Devices) -> Vec<Note> {
+    /// Hands an attempt back if a process outside Tidegate has filled one of its GPUs since the leader last heard of them.
+    /// A leader that does not exclude such GPUs would only send it again.
+    pub(crate) fn check_foreign_use(&self, assignment: &Assignment) -> Result<(), End> {
+        let inventory = self.lock_inventory();
         let describe = |device: usize| {
-            let process = self.lock_inventory().devices.get(device)?.foreign.process()?.to_owned();
-            let text = format!(
-                "GPU {device} of the node was in use by {process}, outside Tidegate, when the command started; a pool with \
-                 `foreign_gpus: exclude` lets runs wait instead"
-            );
-            Some(Note::new(NoteKind::GpuConflict, text))
+            let foreign = &inventory.devices.get(device)?.foreign;
+            let process = foreign.process().filter(|_| foreign.is_large())?;
+            Some(format!("GPU {device} of its node is filled by {process}, outside Tidegate"))
         };
-        devices.iter().filter_map(describe).collect()
+        match assignment.devices.iter().find_map(describe) {
+            Some(reason) if assignment.gpu_policy.excludes_foreign => Err(End::GivenBack { reason }),
+            _ => Ok(()),
+        }
     }
 
     /// Returns a note if `devices` are several, and include a MIG slice.
@@ -164,12 +171,11 @@ impl NodeGpus {
         has_slice.then(|| Note::new(NoteKind::Misconfigured, text))
     }
 
-    /// Returns a note if an attempt's processes were seen on GPUs that it was neither given nor lent.
+    /// Returns a note if an attempt's processes were seen on GPUs that it was not given.
     pub(crate) fn describe_trespass(&self, assignment: &Assignment, usage: &AttemptUsage) -> Option<Note> {
         let others: Vec<String> =
             usage.gpus.iter().filter(|gpu| !gpu.is_held).map(|gpu| gpu.index.to_string()).collect();
-        let may_borrow = assignment.devices.is_empty() && (self.lends_free || self.offered == 0);
-        if others.is_empty() || may_borrow {
+        if others.is_empty() {
             return None;
         }
         // Skip runs on MIG slices: their processes are listed under the parent GPU, which no run holds.

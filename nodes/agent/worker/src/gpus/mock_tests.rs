@@ -181,7 +181,7 @@ fn lost_gpu_disables_only_itself_on_a_machine_but_a_whole_rented_vm() {
         driver.write("-L", &listing);
         let check = driver.start_agent(&[0, 1], 2, GpuCheckScope::Machine);
         assert_eq!(check_health(&check), [SmiFault::Lost.describe(), "unknown"]);
-        let variables = check.gpus.variables(VisibleGpus::Own(vec![1]), GpuNaming::default(), |_| None);
+        let variables = check.gpus.variables(Devices::from_iter([1]), GpuNaming::default(), |_| None);
         assert_eq!(variables[0], ("CUDA_VISIBLE_DEVICES", "GPU-b".to_owned()));
         let problem = driver.start_agent(&[0, 1], 2, GpuCheckScope::RentedVm).find_problem().unwrap();
         assert!(problem.starts_with("its GPU 0 is unhealthy: it has fallen off the bus"), "{problem}");

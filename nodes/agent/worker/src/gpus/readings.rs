@@ -98,7 +98,9 @@ impl NodeGpus {
             let Some(state) = inventory.devices.get_mut(device) else { continue };
             state.record.memory_mib = gpu.reading.total_memory_mib.unwrap_or(state.record.memory_mib);
             if let Some(occupancy) = occupancy {
-                state.foreign.observe(&occupancy, started);
+                let measured = Some(state.record.memory_mib).filter(|mib| *mib > 0);
+                let total_mib = measured.or_else(|| gpu_model::find_memory_mib(&own.model));
+                state.foreign.observe(&occupancy, total_mib, started);
             }
             gpu.is_foreign = state.foreign.process().is_some();
         }

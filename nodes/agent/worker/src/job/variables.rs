@@ -150,7 +150,7 @@ pub(crate) fn variables(
     for (name, value) in job_variables {
         set_with_previous(&mut all, name, value);
     }
-    set_gpus(&mut all, &base.gpus, assignment, job, folder, job_variables);
+    set_gpus(&mut all, &base.gpus, assignment, job, job_variables);
     let tasks =
         job.spec.tidegate.slurm.as_ref().map_or(1, |slurm| slurm.tasks_on(0, job.spec.instance_count()));
     let processes = distribution.map_or(tasks, Distribution::processes_per_instance);
@@ -164,19 +164,18 @@ fn set_gpus(
     gpus: &NodeGpus,
     assignment: &Assignment,
     job: &JobPlan,
-    folder: &AttemptFolder,
     job_variables: &[(String, String)],
 ) {
     let policy = &assignment.gpu_policy;
-    let names_gpus = job.spec.resources.as_ref().is_some_and(|resources| resources.gpus.is_some());
-    // Do not lend free GPUs to an isolated run, which could not open them.
-    let visible = gpus.visible(assignment.devices, names_gpus || policy.is_isolated, folder.root());
-    tracing::debug!(?visible, "chose the GPUs that the command sees");
+    gpus.mark_held(assignment.devices);
     let only_variable = job.spec.tidegate.gpu_variable.as_deref().or(policy.variable.as_deref());
     let of_job =
         |name: &str| job_variables.iter().find(|(known, _)| known == name).map(|(_, value)| value.clone());
-    let chosen =
-        gpus.variables(visible, GpuNaming { is_isolated: policy.is_isolated, only_variable }, of_job);
+    let chosen = gpus.variables(
+        assignment.devices,
+        GpuNaming { is_isolated: policy.is_isolated, only_variable },
+        of_job,
+    );
     // Remove the other GPU visibility variables set by the node or the job, which would narrow the selection a second
     // time.
     if chosen.iter().any(|(name, _)| Some(*name) == only_variable) {

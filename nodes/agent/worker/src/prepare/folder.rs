@@ -16,8 +16,7 @@ use tidegate_os::{env_vars, program::IN_CONTAINER, unix_user::UnixAccount};
 use tidegate_spec::{ContainerOptions, UnknownContainerOption};
 use tidegate_types::{
     message::{Assignment, End},
-    resources::Resources,
-    resources::plain_share,
+    resources::{Resources, is_plain_share},
 };
 use tidegate_wire::bulk::SecretText;
 use tidegate_wire::note::Note;
@@ -72,6 +71,7 @@ impl Preparer {
         let AttemptInputs { chosen, contents, gang_key, data, checkpoint, .. } = gathered;
         self.node.ensure_link().map_err(|error| folder_failure(self.node.root(), &error))?;
         self.check_resources(assignment)?;
+        self.base.gpus().check_foreign_use(assignment)?;
         let account = self.tenants.find(assignment)?;
         let folder = self.node.new_attempt(assignment.fence, account.is_some());
         let in_folder = |error: io::Error| folder_failure(folder.root(), &error);
@@ -94,7 +94,7 @@ impl Preparer {
         let chosen = layered.as_ref().unwrap_or(chosen);
         let widened = self.with_whole_machine(assignment, job);
         let usable = widened.as_ref().unwrap_or(assignment);
-        let isolated = self.with_own_gpus(usable, job, account.as_deref());
+        let isolated = self.with_own_gpus(usable, account.as_deref());
         let usable = isolated.as_ref().unwrap_or(usable);
         let save = checkpoint.locate_resumed_save(&folder, &place);
         let sources = CommandSources {
@@ -119,7 +119,6 @@ impl Preparer {
         let start = self.build_order(sources, start, account.as_deref(), gathered, &place)?;
         let details = [not_installed.filter(|_| job.code.is_some()), self.base.warning(assignment)];
         record.add_notes(details.into_iter().flatten().map(Note::detail).chain(checkpoint.notes().to_vec()));
-        record.add_notes(self.base.gpus().describe_foreign_use(assignment.devices));
         record.add_notes(self.base.gpus().describe_slices(assignment.devices));
         record.checkpoint_caveat = place.caveat;
         record.has_lent_directory = place.is_lent;
@@ -205,9 +204,13 @@ impl Preparer {
     /// machine. Returns `None` otherwise.
     fn with_whole_machine(&self, assignment: &Assignment, job: &JobPlan) -> Option<Assignment> {
         let Capacity { vcpu, memory_mib, .. } = self.config.capacity;
-        let resources = Resources { vcpu, memory_mib, gpu_milli: 0 };
-        let names_amounts = matches!(&job.spec.resources, Some(requested) if requested.is_part_of_node());
-        (!names_amounts && assignment.resources == plain_share(&resources))
+        let resources = Resources { vcpu, memory_mib, ..assignment.resources };
+        let names_amounts = job
+            .spec
+            .resources
+            .as_ref()
+            .is_some_and(|requested| requested.is_part_of_node() && !requested.only_declines_gpus());
+        (!names_amounts && is_plain_share(&assignment.resources, &resources))
             .then(|| Assignment { resources, ..assignment.clone() })
     }
 

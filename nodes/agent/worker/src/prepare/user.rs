@@ -22,7 +22,6 @@ use super::{
 use crate::{
     environments::ChosenEnvironment,
     folder::{AttemptFolder, find_closed_folder, make, make_traversable},
-    job::JobPlan,
     tenants::NeededPaths,
 };
 
@@ -86,14 +85,11 @@ impl Preparer {
     pub(super) fn with_own_gpus(
         &self,
         assignment: &Assignment,
-        job: &JobPlan,
         account: Option<&UnixAccount>,
     ) -> Option<Assignment> {
         let is_owners_own_machine = account.is_none() && !self.config.joined;
-        let names_gpus = job.spec.resources.as_ref().is_some_and(|resources| resources.gpus.is_some());
-        let gpus = self.config.machine_gpus.as_ref()?;
-        let borrows = gpus.lend_free && !names_gpus && assignment.devices.iter().next().is_none();
-        if is_owners_own_machine || borrows || !locked(&self.keeper).denies_devices {
+        if is_owners_own_machine || self.config.machine_gpus.is_none() || !locked(&self.keeper).denies_devices
+        {
             return None;
         }
 

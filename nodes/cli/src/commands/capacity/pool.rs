@@ -314,7 +314,6 @@ fn pool_table(pool: &PoolView) -> String {
         ("yield after", pool.tidegate["yield_after"].as_f64().map(span)),
         ("short first", pool.tidegate["short_first"].as_bool().map(on_or_off)),
         ("defragment", pool.tidegate["defragment"].as_bool().map(on_or_off)),
-        ("foreign GPUs", pool.tidegate["foreign_gpus"].as_str().map(str::to_owned)),
         ("isolate GPUs", pool.tidegate["isolate_gpus"].as_bool().map(on_or_off)),
         ("GPU variable", pool.tidegate["gpu_variable"].as_str().map(str::to_owned)),
         ("defaults", format_run_values(&pool.tidegate["defaults"])),

@@ -101,6 +101,11 @@ impl JobResources {
     pub fn is_part_of_node(&self) -> bool {
         self.cpus.is_some() || self.memory.is_some() || self.gpus.is_some()
     }
+
+    /// Returns `true` if `gpus: 0` is the only amount that the run names.
+    pub fn only_declines_gpus(&self) -> bool {
+        self.cpus.is_none() && self.memory.is_none() && self.gpus.is_some_and(|gpus| gpus.milli() == 0)
+    }
 }
 
 impl GpuAmount {

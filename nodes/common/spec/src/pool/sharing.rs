@@ -16,7 +16,7 @@ use crate::keys::DeclaredKeys;
 use crate::reader::fields::Field;
 
 /// The keys of a pool's `tidegate` map that are not provider settings.
-pub const POOL_SETTINGS: [&str; 29] = [
+pub const POOL_SETTINGS: [&str; 28] = [
     "provider",
     "team",
     "order",
@@ -43,7 +43,6 @@ pub const POOL_SETTINGS: [&str; 29] = [
     "defragment",
     "personal_bookings",
     "short_first",
-    "foreign_gpus",
     "isolate_gpus",
     "gpu_variable",
 ];
@@ -61,8 +60,6 @@ const BACKFILLS: [(&str, Backfill); 4] = [
     ("predicted", Backfill::Predicted),
     ("none", Backfill::None),
 ];
-/// The values of `foreign_gpus`, each with whether it excludes such GPUs.
-const FOREIGN_GPUS: [(&str, bool); 2] = [("last", false), ("exclude", true)];
 const PREEMPTIONS: [(&str, Preemption); 3] =
     [("none", Preemption::None), ("bands", Preemption::Bands), ("shares", Preemption::Shares)];
 
@@ -116,10 +113,6 @@ impl PoolSharing {
                 "defragment" => sharing.options.defragments = value.boolean()?,
                 "personal_bookings" => {
                     sharing.options.personal_bookings = Some(read_personal_limits(&value)?)
-                }
-                "foreign_gpus" => {
-                    sharing.options.gpus.excludes_foreign =
-                        value.parse_choice(&FOREIGN_GPUS, str::to_lowercase)?
                 }
                 "isolate_gpus" => sharing.options.gpus.is_isolated = value.boolean()?,
                 "gpu_variable" => sharing.options.gpus.variable = Some(parse_gpu_variable(&value)?),

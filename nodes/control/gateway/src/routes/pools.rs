@@ -80,7 +80,7 @@ pub(crate) async fn show(
 /// The body has the keys of Azure ML's `amlcompute` files. The pool's `name` may be omitted. The key `tidegate` can
 /// contain: the `team` whose quota the nodes use; the `order` in which runs start (`people`, `fair` or `strict`); how
 /// runs share the nodes (`backfill`, `preemption`, `min_run_time`, `headroom`, `fallbacks`, `fallback_after`,
-/// `yield_after`, `defragment`); how GPUs are allocated (`foreign_gpus`, `isolate_gpus`, `gpu_variable`); the rules
+/// `yield_after`, `defragment`); how GPUs are allocated (`isolate_gpus`, `gpu_variable`); the rules
 /// `on_stall` and `on_idle_gpus`; the `defaults`, `limits` and `classes` for runs; and settings for the provider, such
 /// as `boot_delay_s` for the local one.
 ///

@@ -143,7 +143,7 @@ fn vm_sizes_are_chosen_or_refused_by_their_gpus() {
 fn gpu_and_queueing_settings_of_a_pool_round_trip_and_are_validated() {
     let server = TestGateway::start();
     let keys = json!({
-        "provider": "static", "yield_after": 7200, "defragment": true, "foreign_gpus": "exclude", "isolate_gpus": true,
+        "provider": "static", "yield_after": 7200, "defragment": true, "isolate_gpus": true,
         "gpu_variable": "HIP_VISIBLE_DEVICES",
     });
     let mut file = json!({"type": "amlcompute", "tidegate": keys});
@@ -154,7 +154,7 @@ fn gpu_and_queueing_settings_of_a_pool_round_trip_and_are_validated() {
     assert_eq!(server.put("/pools/lab", &view.file()).json(), made);
 
     for (key, wrong) in
-        [("yield_after", json!(0)), ("foreign_gpus", json!("never")), ("gpu_variable", json!("A=1"))]
+        [("yield_after", json!(0)), ("foreign_gpus", json!("exclude")), ("gpu_variable", json!("A=1"))]
     {
         let mut file = file.clone();
         file["tidegate"][key] = wrong;

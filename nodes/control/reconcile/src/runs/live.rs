@@ -13,7 +13,7 @@ use tidegate_scheduler::message::{End, Phase, Progress};
 use tidegate_scheduler::policy::Topology;
 use tidegate_scheduler::resources::{Need, Resources};
 use tidegate_scheduler::run_rules::{PreemptionAction, RunRules};
-use tidegate_scheduler::state::pools::plain_share;
+use tidegate_scheduler::state::pools::is_plain_share;
 use tidegate_scheduler::state::runs::Run;
 use tidegate_scheduler::time::{Millis, WallMicros};
 use tidegate_scheduler::{Core, Refusal};
@@ -87,8 +87,8 @@ impl LiveRun {
             .pool(run.pool)
             .and_then(|pool| match run.need {
                 Need::WholeNode if pool.is_unequal() => placed(),
-                Need::Part(part) if pool.is_this_machine() && part == plain_share(pool.capacity()) => {
-                    Some(Resources { gpu_milli: 0, ..*pool.capacity() })
+                Need::Part(part) if pool.is_this_machine() && is_plain_share(&part, pool.capacity()) => {
+                    Some(Resources { gpu_milli: part.gpu_milli, ..*pool.capacity() })
                 }
                 need => Some(need.on(pool.capacity())),
             })

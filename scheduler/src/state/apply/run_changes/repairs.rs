@@ -6,6 +6,7 @@ use crate::ids::{PoolId, RunId};
 use crate::job::{After, DependsOn, RunRepair, RunSetting, Scheduling, Submit};
 use crate::limits::agreed;
 use crate::refusal::Refusal;
+use crate::resources::{Need, Resources};
 use crate::state::apply::client::CommandReply;
 use crate::state::apply::submit::SubmittedAs;
 use crate::state::apply::{ApplyContext, IndexUpdate, State};
@@ -169,7 +170,12 @@ impl State {
             experiment: String::new(),
             pool: self.pool(self.home_pool(id).unwrap_or(run.pool)).map(|pool| pool.settings.name.clone()),
             count: run.elements.counts().waiting,
-            need: run.need,
+            need: match run.need {
+                Need::Part(part) if settings.has_optional_gpu => {
+                    Need::Part(Resources { gpu_milli: 0, ..part })
+                }
+                need => need,
+            },
             priority: if rules.defaults.priority == Some(run.priority) {
                 UNSTATED_PRIORITY
             } else {

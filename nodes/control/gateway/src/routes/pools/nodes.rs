@@ -19,7 +19,7 @@ use tidegate_scheduler::ids::{Fence, NodeId};
 use tidegate_scheduler::resources::Resources;
 use tidegate_scheduler::state::failures::{NodeIncident, QuarantineEvidence};
 use tidegate_scheduler::state::nodes::Node;
-use tidegate_scheduler::state::pools::{Pool, plain_share};
+use tidegate_scheduler::state::pools::{Pool, is_plain_share, plain_share};
 use tidegate_scheduler::time::Millis;
 use tidegate_scheduler::{Core, Refusal};
 use utoipa::IntoParams;
@@ -352,7 +352,7 @@ fn count_reserved_vcpu(core: &Core, node: &Node, size: &Resources) -> f64 {
     }
     let share = plain_share(size);
     let attempts = node.attempts.iter().filter_map(|fence| state.attempt(*fence));
-    let shares = attempts.filter(|attempt| attempt.granted() == share).count();
+    let shares = attempts.filter(|attempt| is_plain_share(&attempt.granted(), size)).count();
     let exact = f64::from(size.vcpu) * share.memory_mib as f64 / size.memory_mib as f64;
     let reserved = whole + shares as f64 * (exact - f64::from(share.vcpu));
     (reserved.min(size.vcpu.into()) * 100.0).round() / 100.0

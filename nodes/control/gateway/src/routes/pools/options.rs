@@ -48,7 +48,6 @@ pub(super) fn add_to_settings(mut settings: Value, options: &PoolOptions) -> Val
         ("default_partition", options.default_partition.as_deref().map(Value::from)),
         ("short_first", options.short_first.then_some(true.into())),
         ("defragment", options.defragments.then_some(true.into())),
-        ("foreign_gpus", options.gpus.excludes_foreign.then(|| "exclude".into())),
         ("isolate_gpus", options.gpus.is_isolated.then_some(true.into())),
         ("gpu_variable", options.gpus.variable.as_deref().map(Value::from)),
     ];

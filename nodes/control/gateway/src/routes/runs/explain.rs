@@ -17,13 +17,16 @@ use tidegate_scheduler::action::UserAction;
 use tidegate_scheduler::forecast::{self, Advice, Audience, Blocker, Change, Fork, IndexedFork, Suggestion};
 use tidegate_scheduler::ids::RunId;
 use tidegate_scheduler::resources::Need;
-use tidegate_scheduler::state::pools::{SERVERLESS, plain_share};
+use tidegate_scheduler::state::pools::{SERVERLESS, is_plain_share};
 use tidegate_scheduler::state::runs::Run;
 use tidegate_scheduler::{Core, State};
 use utoipa::IntoParams;
 
 const PLAIN_SHARE: &str = "a run without `--cpus`, `--memory` or `--gpus` reserves a quarter of the machine, so four run at a time; \
     runs that name smaller amounts fit more";
+
+const OPTIONAL_GPU: &str = "a command without `--gpus` takes one GPU of this machine, and waits for other such commands to \
+    free one; with `--gpus 0` it needs none";
 
 const STATED_TIMES: &str = "the estimate assumes that the runs before it use their whole time limit, or their \
     `tidegate.expected_time` if they state one";
@@ -86,6 +89,9 @@ pub(crate) async fn explain(
     if advice.range.as_ref().is_some_and(|range| range.follows_stated_time) {
         notes.push(STATED_TIMES.to_owned());
     }
+    if waits_with_optional_gpu(&cluster, id) {
+        notes.push(OPTIONAL_GPU.to_owned());
+    }
     if has_share {
         // A smaller share does not help a run that waits for its earliest start time or for a booking.
         let is_by_calendar =
@@ -111,9 +117,13 @@ fn advise(fork: Fork, run: RunId, query: &ExplainQuery) -> Advice {
 
 fn waits_for_plain_share(state: &State, run: RunId) -> bool {
     let Some(run) = state.run(run).filter(|run| run.elements.counts().waiting > 0) else { return false };
-    state
-        .pool(run.pool)
-        .is_some_and(|pool| pool.is_this_machine() && run.need == Need::Part(plain_share(pool.capacity())))
+    let Need::Part(part) = run.need else { return false };
+    state.pool(run.pool).is_some_and(|pool| pool.is_this_machine() && is_plain_share(&part, pool.capacity()))
+}
+
+fn waits_with_optional_gpu(state: &State, id: RunId) -> bool {
+    let has_gpu = |run: &Run| matches!(run.need, Need::Part(part) if part.gpu_milli > 0);
+    state.has_optional_gpu(id) && state.run(id).is_some_and(|run| run.startable() > 0 && has_gpu(run))
 }
 
 /// Returns `true` if the suggested `change` would only overbook the server's machine. What four plain shares leave over

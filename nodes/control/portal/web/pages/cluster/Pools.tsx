@@ -237,7 +237,7 @@ function History({ of }: { of: { pool: string; workspace: string } }) {
 }
 
 /** The keys of a pool's `tidegate` map that the page shows. The API leaves the map untyped. */
-type PoolKeys = { yield_after?: number; defragment?: true; foreign_gpus?: string; isolate_gpus?: true; gpu_variable?: string };
+type PoolKeys = { yield_after?: number; defragment?: true; isolate_gpus?: true; gpu_variable?: string };
 
 function Settings({ pool }: { pool: Pool }) {
   const { rental } = pool;
@@ -259,7 +259,6 @@ function Settings({ pool }: { pool: Pool }) {
           ],
           ["Runs yield", keys.yield_after != null && `after ${duration(keys.yield_after)}, at a checkpoint`],
           ["Defragments", keys.defragment && "by moving runs that have a checkpoint"],
-          ["Foreign GPUs", keys.foreign_gpus === "exclude" && "get no run"],
           ["GPU isolation", keys.isolate_gpus && "a run can open only its own"],
           ["GPU variable", keys.gpu_variable],
           ["Price of a node", limit(rental?.hourly_price, "an hour")],
