@@ -29,11 +29,21 @@ impl Lab {
     /// version is returned.
     pub fn check_mpi(&self, variables: &Value) -> Result<String> {
         // Without `cpus`, each instance takes a whole node. With `cpus`, both instances are packed onto one node.
-        self.run_ranks("apart", &json!({"instance_count": 2}), variables, 2)?;
-        self.run_ranks("together", &json!({"instance_count": 2, "cpus": 1}), variables, 1)
+        self.submit_ranks("apart", &json!({"instance_count": 2}), variables)?;
+        let version = self.check_ranks("apart", 2)?;
+        self.submit_ranks("together", &json!({"instance_count": 2, "cpus": 1}), variables)?;
+        // The test machines may be chroots, in which the worker's user cannot create namespaces.
+        let log = self.client()?.run("tidegate run logs together --instance 1 2>&1")?;
+        if log.contains("Open MPI needs a host name for each") {
+            self.client()?.run("! tidegate run wait together")?;
+        } else {
+            self.check_ranks("together", 1)?;
+        }
+        Ok(version)
     }
 
-    fn run_ranks(&self, name: &str, resources: &Value, variables: &Value, hosts: usize) -> Result<String> {
+    /// Submits the probe, and waits for its end, whichever that is.
+    fn submit_ranks(&self, name: &str, resources: &Value, variables: &Value) -> Result<()> {
         let client = self.client()?;
         let folder = client.disk().join("tmp").join(name);
         fs::create_dir(&folder)?;
@@ -46,9 +56,15 @@ impl Lab {
             "limits": {"timeout": 45},
         });
         fs::write(folder.join("job.json"), job.to_string())?;
+        client
+            .run(&format!("tidegate submit /tmp/{name}/job.json --name {name} --wait || [ $? = 1 ]"))
+            .map(drop)
+    }
+
+    fn check_ranks(&self, name: &str, hosts: usize) -> Result<String> {
+        let client = self.client()?;
         client.run(&format!(
-            "tidegate submit /tmp/{name}/job.json --name {name} --wait ||
-             {{ tidegate run show {name}; tidegate run logs {name}; false; }}"
+            "tidegate run wait {name} || {{ tidegate run show {name}; tidegate run logs {name}; false; }}"
         ))?;
         let output =
             client.run(&format!("for rank in 0 1 2 3; do tidegate run logs {name} --rank $rank; done"))?;
@@ -56,11 +72,7 @@ impl Lab {
         ensure!(ranks.len() == 4 && ranks.iter().all(|rank| rank.len() == 3), "{name}: {output}");
         let addresses: BTreeSet<&str> = ranks[0][0].split(',').collect();
         ensure!(addresses.len() == hosts, "{name} is not on {hosts} hosts: {output}");
-        // The test machines are chroots, in which the worker's user cannot create namespaces. So a warning about wrong
-        // groups is accepted.
-        let log = client.run(&format!("tidegate run logs {name} --instance 1 2>&1"))?;
-        let is_warned = hosts == 1 && log.contains("MPI_COMM_TYPE_SHARED will give wrong groups");
-        ensure!(is_warned || ranks.iter().all(|rank| rank[2] == "2"), "{name} has wrong groups: {output}");
+        ensure!(ranks.iter().all(|rank| rank[2] == "2"), "{name} has wrong groups: {output}");
         Ok(ranks[0][1].to_owned())
     }
 }

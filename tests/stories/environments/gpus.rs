@@ -47,7 +47,8 @@ fn runs_see_only_the_servers_gpus_and_indices_refer_to_their_allocation() -> Res
 
     let own = sees("resources: {gpus: 2}\nenvironment_variables: {CUDA_VISIBLE_DEVICES: '1,0'}")?;
     assert_eq!(own.stdout, "PCI_BUS_ID MIG-c1,MIG-c0\n");
-    let refused = submit(&cluster, "echo", "environment_variables: {CUDA_VISIBLE_DEVICES: 1}")?.ended_with(3)?;
+    let refused =
+        submit(&cluster, "echo", "environment_variables: {CUDA_VISIBLE_DEVICES: 1}")?.ended_with(3)?;
     ensure!(refused.stderr.contains("names GPU 1, which the run would not see"), "{refused}");
     let typed = submit(&cluster, "CUDA_VISIBLE_DEVICES=0 true", "resources: {gpus: 1}")?.succeeded()?;
     ensure!(typed.stderr.contains("the command sets CUDA_VISIBLE_DEVICES"), "{typed}");

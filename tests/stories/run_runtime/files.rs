@@ -93,3 +93,25 @@ fn uploaded_code_keeps_its_mtimes_without_changing_the_job() -> Result<()> {
     assert_eq!(submit_in_project(&cluster, &["--like", "first", "--stream"])?.stdout, first.stdout);
     Ok(())
 }
+
+#[test]
+fn a_run_completes_only_if_what_it_has_left_can_be_stored() -> Result<()> {
+    let cluster = TestCluster::up()?;
+    let submit = |name: &str, command: &str| {
+        let job = cluster.job(&format!("command: |\n  {command}\noutputs: {{model: {{}}}}\n"))?;
+        cluster.tidegate(["submit", &job, "--name", name, "--wait"])
+    };
+    submit("file", "rmdir logs ${{outputs.model}}; echo kept > logs")?.succeeded()?;
+    cluster.tidegate(["run", "download", "file"])?.succeeded()?;
+    assert_eq!(fs::read_to_string(cluster.home().path().join("file/logs"))?, "kept\n");
+
+    for (name, command, reason) in [
+        ("replaced", "rmdir ${{outputs.model}}; echo weights > ${{outputs.model}}", "write into it instead"),
+        ("reserved", "echo weights > $TIDEGATE_CHECKPOINT_DIR/.work", "uses these names itself"),
+        ("bytes", r"echo weights > $TIDEGATE_CHECKPOINT_DIR/$(printf 'a\377')", "UTF-8"),
+    ] {
+        let failed = submit(name, command)?.ended_with(1)?;
+        assert!(failed.stderr.contains(reason) && failed.stderr.contains("exit code 74"), "{failed}");
+    }
+    Ok(())
+}

@@ -52,14 +52,14 @@ fn sigterm_reaches_rank_processes_that_started_their_own_session() -> Result<()>
 }
 
 #[test]
-fn a_preparation_timeout_and_an_oom_killed_child_are_reported() -> Result<()> {
+fn a_preparation_timeout_and_an_oom_killed_child_fail_the_run() -> Result<()> {
     let cluster = TestCluster::up()?;
     cluster.apply(POOL)?;
     let file = cluster.job(&job("echo never", "tidegate: {prepare: sleep 1000, prepare_timeout: 1}\n"))?;
     cluster.tidegate(["submit", &file, "--name", "hangs"])?.succeeded()?;
     let file =
         cluster.job(&job("python3 -c 'b = bytearray(400 << 20)' | cat", "resources: {memory: 50Mi}\n"))?;
-    let hungry = cluster.tidegate(["submit", &file, "--name", "hungry", "--wait"])?.succeeded()?;
+    let hungry = cluster.tidegate(["submit", &file, "--name", "hungry", "--wait"])?;
     let hangs = cluster.tidegate(["run", "wait", "hangs"])?.ended_with(1)?;
     assert!(
         hangs.stderr.contains("`tidegate.prepare_timeout`") && !hangs.stderr.contains("limits.timeout"),
@@ -69,17 +69,13 @@ fn a_preparation_timeout_and_an_oom_killed_child_are_reported() -> Result<()> {
     let shown = cluster.tidegate(["run", "show", "hungry"])?.succeeded()?;
     if !shown.stdout.contains("memory are enforced") {
         tidegate_skip::report_skipped(
-            "a_preparation_timeout_and_an_oom_killed_child_are_reported",
+            "a_preparation_timeout_and_an_oom_killed_child_fail_the_run",
             "memory is not limited here",
         );
         return Ok(());
     }
-    for output in [hungry.stderr, shown.stdout] {
-        assert!(
-            output.contains("was killed because it was out of memory") && output.contains("50 MiB"),
-            "{output}"
-        );
-    }
+    assert_eq!(cluster.state("hungry")?, "Failed", "although `cat` has returned 0");
+    assert!(hungry.stderr.contains("out of memory"), "{hungry}");
     Ok(())
 }
 

@@ -27,6 +27,17 @@ fn explains(lab: &DataLab, name: &str, job: &Value, reason: &str) -> Result<()> 
     Ok(())
 }
 
+/// Runs a job whose data asset has changed. Its `child` must neither be reused, for `reason`, nor read the other files.
+fn fails(lab: &DataLab, (name, child): (&str, &str), job: &Value, reason: &str) -> Result<()> {
+    let file = lab.home.write("job.yml", job.to_string())?;
+    run_stdout(lab, &format!("submit {} --name {name} --reuse", file.display()))?;
+    assert_eq!(lab.cluster.wait_for_end_of(name)?, "Failed");
+    let output =
+        run_stdout(lab, &format!("run explain {name}"))?.split_whitespace().collect::<Vec<_>>().join(" ");
+    ensure!(output.contains(reason), "expected `{reason}` in: {output}");
+    lab.expect(child, "Failed", &["have changed since this version was made"]).map(drop)
+}
+
 #[test]
 fn a_step_is_not_reused_if_its_data_changed_or_cannot_be_checked() -> Result<()> {
     let lab = folders::lab("")?;
@@ -44,13 +55,13 @@ fn a_step_is_not_reused_if_its_data_changed_or_cannot_be_checked() -> Result<()>
     explains(&lab, "b", &job, "its input `rows` changed during run a-s")?;
     complete(&lab, "c", &job)?;
     lab.home.write("allowed/set/a", "other\n")?;
-    explains(&lab, "d", &job, "the files of its input `rows` have changed since run c-s")?;
+    fails(&lab, ("d", "d-s"), &job, "the files of its input `rows` have changed since run c-s")?;
     symlink("../elsewhere", set.join("link"))?;
-    explains(&lab, "e", &job, "cannot check its input `rows` for changes: the link `link` leads out")
+    fails(&lab, ("e", "e-s"), &job, "cannot check its input `rows` for changes: the link `link` leads out")
 }
 
 #[test]
-fn a_trial_runs_again_once_its_data_has_changed() -> Result<()> {
+fn a_trial_is_not_reused_once_its_data_has_changed() -> Result<()> {
     let lab = folders::lab("")?;
     run_stdout(&lab, "data register rows azureml://datastores/share/paths/set")?;
     let job = json!({
@@ -65,6 +76,5 @@ fn a_trial_runs_again_once_its_data_has_changed() -> Result<()> {
     complete(&lab, "b", &job)?;
     lab.expect("b-1", "Completed", &["reused from run a-1"])?;
     lab.home.write("allowed/set/a", "corrected\n")?;
-    explains(&lab, "c", &job, "a trial was not reused: the files of its input `rows` have changed")?;
-    lab.expect("c-1", "Completed", &["corrected"]).map(drop)
+    fails(&lab, ("c", "c-1"), &job, "a trial was not reused: the files of its input `rows` have changed")
 }

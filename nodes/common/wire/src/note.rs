@@ -14,7 +14,7 @@ pub enum NoteKind {
     Detail,
     /// Outputs, logs, metrics or checkpoints are missing, or may be.
     IncompleteResults,
-    /// The files of a data asset have changed since its version was made.
+    /// The files of an input were not those that the job names.
     ChangedInput,
     /// The preparation reached its time limit, so the command never started.
     PreparationTimeout,

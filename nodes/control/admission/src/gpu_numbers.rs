@@ -18,13 +18,18 @@ fn count_visible_gpus(job: &CommandJob, submit: &Submit) -> Option<u32> {
 
 /// Refuses a job whose `CUDA_VISIBLE_DEVICES` names a GPU beyond those of the run, which would compute without it.
 pub(crate) fn check_gpu_variable(job: &CommandJob, submit: &Submit) -> Result<(), AdmissionError> {
-    let (Some(gpus), Some(value)) = (count_visible_gpus(job, submit), job.environment_variables.get(VARIABLE)) else {
+    let (Some(gpus), Some(value)) =
+        (count_visible_gpus(job, submit), job.environment_variables.get(VARIABLE))
+    else {
         return Ok(());
     };
     let value = value.to_text();
     let mut numbers = value.split(',').filter_map(|entry| entry.trim().parse::<u32>().ok());
     let Some(number) = numbers.find(|number| *number >= gpus) else { return Ok(()) };
-    Err(AdmissionError::new(AdmissionFault::UnheldGpu { number, gpus }, format!("job.environment_variables.{VARIABLE}")))
+    Err(AdmissionError::new(
+        AdmissionFault::UnheldGpu { number, gpus },
+        format!("job.environment_variables.{VARIABLE}"),
+    ))
 }
 
 /// Returns a warning if the job's command sets `CUDA_VISIBLE_DEVICES` to numbers.

@@ -115,12 +115,12 @@ impl RandomProject {
             }
             Upload => self.add_directory(step, &name, json!({"type": "uri_folder", "path": directory})),
             MountedAsset | DownloadedAsset => {
-                run_stdout(
-                    &self.lab,
-                    &format!("data register {name} azureml://datastores/share/paths/{name}"),
-                )?;
                 let mode = if ingredient == MountedAsset { "ro_mount" } else { "download" };
-                self.add_directory(step, &name, json!({"path": format!("azureml:{name}:1"), "mode": mode}));
+                self.add_directory(
+                    step,
+                    &name,
+                    json!({"path": format!("azureml:{name}@latest"), "mode": mode}),
+                );
             }
             Build => {
                 self.steps[step]["environment"] = "azureml:tools".into();
@@ -164,6 +164,10 @@ impl RandomProject {
                         fs::File::open(directory.join("b"))?.set_modified(time)?;
                     }
                     _ => fs::write(directory.join("b"), text)?,
+                }
+                if matches!(ingredient, MountedAsset | DownloadedAsset) {
+                    let path = format!("azureml://datastores/share/paths/{ingredient:?}");
+                    run_stdout(&self.lab, &format!("data register {ingredient:?} {path}"))?;
                 }
             }
         }

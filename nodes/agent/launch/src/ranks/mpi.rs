@@ -103,11 +103,11 @@ impl MpiInstance {
     }
 
     /// Builds the command that runs `line`, with which `mpirun` starts its daemon on another host.
-    pub(super) fn daemon(&self, line: &str, plan: &RanksPlan) -> Command {
-        let mut command = daemon_shell(plan);
+    pub(super) fn daemon(&self, line: &str, plan: &RanksPlan) -> io::Result<Command> {
+        let mut command = daemon_shell(plan)?;
         command.args(["-c", line]).envs(interface::variables(plan.own_address()));
         self.complete(&mut command);
-        command
+        Ok(command)
     }
 
     /// Builds the command for one of the processes of a batch script: `tidegate ranks slurm` with `args`.
@@ -179,17 +179,17 @@ fn shares_hosts(plan: &RanksPlan) -> bool {
 /// Open MPI lists ranks by the host name that their daemon reports. With two daemons of one name, ranks disagree on
 /// which of them share memory. So only the first instance on a host keeps its name. The ranks themselves are outside of
 /// the daemon's namespace.
-pub(super) fn daemon_shell(plan: &RanksPlan) -> Command {
-    if plan.addresses.iter().take(plan.instance as usize).any(|other| other == plan.own_address()) {
-        match host_name::shell_with_host_name(&format!("instance-{}", plan.instance)) {
-            Ok(shell) => return shell.into(),
-            Err(error) => eprintln!(
-                "tidegate: this instance shares its host with another, and cannot get a host name of its own: {error}. \
-                 MPI_COMM_TYPE_SHARED will give wrong groups. Allow user namespaces, or use one instance on each host"
-            ),
-        }
+pub(super) fn daemon_shell(plan: &RanksPlan) -> io::Result<Command> {
+    if !plan.addresses.iter().take(plan.instance as usize).any(|other| other == plan.own_address()) {
+        return Ok(Command::new("/bin/sh"));
     }
-    Command::new("/bin/sh")
+    let shell = host_name::shell_with_host_name(&format!("instance-{}", plan.instance)).map_err(|error| {
+        io::Error::other(format!(
+            "this instance shares its host with another, and Open MPI needs a host name for each: {error}; allow user \
+             namespaces, or use one instance with more processes"
+        ))
+    })?;
+    Ok(shell.into())
 }
 
 /// Returns the content of the host file for `mpirun`.

@@ -312,7 +312,7 @@ impl InstanceWork {
             FromHub::StartDaemon { command } => {
                 if let Some((mpi, _)) = &self.mpi {
                     let command = mpi.daemon(&command, &self.plan);
-                    self.start(ProcessPurpose::Daemon, Ok(command));
+                    self.start(ProcessPurpose::Daemon, command);
                 }
             }
             FromHub::StartTask { srun, rank } => {

@@ -228,14 +228,44 @@ fn lay_out(model: &Path, name: &str, mount: Option<&Path>) -> io::Result<PathBuf
         symlink(model, folder.join(name))?;
     }
     if let Some(mount) = mount {
-        let linked =
-            fs::create_dir_all(mount.parent().unwrap_or(mount)).and_then(|()| symlink(&folder, mount));
-        if let Err(error) = linked {
-            eprintln!(
-                "tidegate: the model is only in ${AZUREML_MODEL_DIR}, not in {}: {error}",
-                mount.display()
-            );
-        }
+        link_model(&folder, mount)?;
     }
     Ok(folder)
+}
+
+/// Makes `mount` a link to `folder`. Fails if the image has files there, which its server would take for the model.
+fn link_model(folder: &Path, mount: &Path) -> io::Result<()> {
+    let replace = || {
+        fs::create_dir_all(mount.parent().unwrap_or(mount))?;
+        if mount.exists() {
+            fs::remove_dir(mount)?;
+        }
+        symlink(folder, mount)
+    };
+    let Err(error) = replace() else { return Ok(()) };
+    let shown = mount.display();
+    if mount.exists() {
+        let advice = "remove it from the image, or choose another `model_mount_path`";
+        return Err(io::Error::other(format!("cannot replace {shown} with the model: {error}; {advice}")));
+    }
+    // A server that needs the path finds nothing there, and fails by itself. Most read the variable.
+    eprintln!("tidegate: the model is only in ${AZUREML_MODEL_DIR}, not in {shown}: {error}");
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_model_replaces_an_empty_directory_of_the_image_but_not_another_model() {
+        let temp = tempfile::tempdir().unwrap();
+        let [model, empty, other] = ["model", "empty", "other"].map(|name| temp.path().join(name));
+        [&model, &empty, &other].into_iter().try_for_each(fs::create_dir).unwrap();
+        fs::write(other.join("weights"), "of the image").unwrap();
+        link_model(&model, &empty).unwrap();
+        assert_eq!(fs::read_link(&empty).unwrap(), model);
+        let refusal = link_model(&model, &other).unwrap_err().to_string();
+        assert!(refusal.contains("model_mount_path"), "{refusal}");
+    }
 }

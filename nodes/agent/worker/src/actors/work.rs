@@ -416,7 +416,9 @@ impl AttemptFinisher {
         }
         if has_checkpoint {
             let announce = |news| finisher.agent.do_send(AgentEvent::Saved { fence, news });
-            found.notes.extend(checkpoint::confirm_last(&finisher.preparer, fence, &announce).await);
+            if let Some(loss) = checkpoint::confirm_last(&finisher.preparer, fence, &announce).await {
+                found.lose_files(loss);
+            }
         }
         let threads = finisher.threads.clone();
         threads.run(move || finisher.make_report(found));

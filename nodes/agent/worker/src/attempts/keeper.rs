@@ -106,7 +106,8 @@ impl Attempts {
                 attempt.frozen = exit.frozen;
                 // A restarted agent has not seen the start, and a report without one would pass for a refusal.
                 attempt.started = Some(WallMicros(exit.started_unix_us));
-                let mut ending = classify_exit(exit, attempt.noticed);
+                let purpose = attempt.record.as_ref().and_then(|record| record.purpose);
+                let mut ending = classify_exit(exit, attempt.noticed, purpose);
                 attempt.excuse_after_thaw(&mut ending.end);
                 self.finish(fence, ending);
             }

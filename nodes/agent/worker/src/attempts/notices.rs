@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use tidegate_keeper::protocol::{Cause, CommandOutcome, Exit};
+use tidegate_spec::RunPurpose;
 use tidegate_types::message::StopCause;
 
 use super::{
@@ -154,8 +155,14 @@ impl StopReason {
 /// Converts the exit status of a command into the ending of its attempt.
 ///
 /// If the command exited by itself after a notice that another attempt will continue, it counts as stopped and not as
-/// finished: it may have read the notice before the signal came.
-pub(super) fn classify_exit(exit: Exit, noticed: Option<(NoticeReason, WallMicros)>) -> AttemptEnding {
+/// finished: it may have read the notice before the signal came. A batch command that has lost a process for lack of memory
+/// has not done all its work, whatever it returns. In a session, the person has seen that.
+pub(super) fn classify_exit(
+    exit: Exit,
+    noticed: Option<(NoticeReason, WallMicros)>,
+    purpose: Option<RunPurpose>,
+) -> AttemptEnding {
+    let is_attended = purpose == Some(RunPurpose::Interactive);
     let killed = |signal| End::Signaled { signal, out_of_memory: true };
     let obeyed = noticed.is_some_and(|(why, at)| why.will_be_resumed() && exit.ended_unix_us >= at.0);
     let returned = matches!(exit.outcome, CommandOutcome::Code(_));
@@ -168,8 +175,8 @@ pub(super) fn classify_exit(exit: Exit, noticed: Option<(NoticeReason, WallMicro
         {
             End::Stopped
         }
-        (CommandOutcome::Code(0), Cause::Natural) => End::Succeeded,
-        // A shell survives the OOM kill of its child, and reports the signal as an exit code.
+        (CommandOutcome::Code(0), Cause::Natural) if is_attended || !exit.oom_killed => End::Succeeded,
+        // A shell survives the OOM kill of its child, and reports the signal as an exit code, or not at all.
         (CommandOutcome::Code(_), Cause::Natural) if exit.oom_killed => killed(libc::SIGKILL),
         (CommandOutcome::Code(code), Cause::Natural) => End::Exited { code },
         (CommandOutcome::Signal(signal), Cause::Natural) if exit.oom_killed => killed(signal),

@@ -173,9 +173,7 @@ impl AgentAttempt {
                     "it was out of memory (the run has reserved {mib} MiB; `resources.memory` changes that)"
                 ),
             };
-            notes.push(Note::incomplete(format!(
-                "a process of the run was killed because {why}: the results may be incomplete"
-            )));
+            notes.push(Note::incomplete(format!("a process of the run was killed because {why}")));
         }
         if self.disk_full {
             notes.push(Note::incomplete(

@@ -505,6 +505,7 @@ fn command_exits_are_classified_correctly() {
         (exit(1, CommandOutcome::Code(0), Cause::TimedOut), "ran longer than limits.timeout"),
         (exit(1, CommandOutcome::Signal(15), Cause::Stopped), "stopped"),
         (exit(1, CommandOutcome::Lost { reason: "x".into() }, Cause::Natural), "system failure: x"),
+        (oom(CommandOutcome::Code(0)), "out of memory"),
         (oom(CommandOutcome::Code(137)), "out of memory"),
         (oom(CommandOutcome::Signal(9)), "out of memory"),
     ];

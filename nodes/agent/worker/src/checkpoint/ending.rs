@@ -185,15 +185,15 @@ impl SaverTurn<'_> {
     }
 }
 
-/// Sends the last save again if the leader has changed while the other results were stored. Returns a note if that fails.
+/// Sends the last save again if the leader has changed while the other results were stored. Describes the loss if that fails.
 pub(crate) async fn confirm_last(
     preparer: &Arc<Preparer>,
     fence: Fence,
     announce: &Announce<'_>,
-) -> Option<Note> {
+) -> Option<String> {
     let attempt = preparer.checkpoints.find(fence)?;
     let mut saver = attempt.saver.lock().await;
     let mut turn = SaverTurn::new(preparer, fence, &mut saver, announce);
     let error = turn.resend_missing().await.err()?;
-    Some(Note::incomplete(format!("the last checkpoint was not stored: {error}")))
+    Some(format!("the last checkpoint was not stored: {error}"))
 }

@@ -138,7 +138,16 @@ impl CheckpointSaver {
             self.notes.insert("missing".to_owned(), Note::incomplete(text));
         }
         self.warn_of_unused_directory(&listing.stamps);
-        Ok(listing.excess.is_some() || missing.is_some())
+        // The listing has replaced the bytes of a name that is not UTF-8, so no file has the listed name.
+        let has_unstorable_name = listing.stamps.iter().any(|(path, stamp)| {
+            stamp.is_file()
+                && path.contains(char::REPLACEMENT_CHARACTER)
+                && !self.ledger.resolve(&self.folder, path).exists()
+        });
+        Ok(listing.excess.is_some()
+            || missing.is_some()
+            || !listing.reserved.is_empty()
+            || has_unstorable_name)
     }
 
     /// Warns if the job's `checkpoint_dir` is empty although the program has saved elsewhere, as after a typing error.

@@ -21,7 +21,7 @@ use tidegate_remote::{
     list_unsent_files, resolve_allowed,
 };
 use tidegate_spec::{RemotePath, RemoteStore};
-use tidegate_wire::note::{Note, NoteKind};
+use tidegate_wire::note::Note;
 
 use super::{
     activity::TransferActivity,
@@ -220,10 +220,10 @@ impl<'a> DataStaging<'a> {
             _ => {}
         }
         if recorded.as_ref().is_some_and(|recorded| *recorded != listing.digest()) {
-            self.activity.note(Note::new(
-                NoteKind::ChangedInput,
-                format!("{}: the files of {address} have changed since this version was made", item.title()),
-            ));
+            return Err(TransferFailure::permanent(format!(
+                "the files of {address} have changed since this version was made; to use the present files, register them \
+                 as a new version, or name this address"
+            )));
         }
         if item.is_evaluated { self.evaluate(item, listing) } else { Ok(listing) }
     }

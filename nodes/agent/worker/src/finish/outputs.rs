@@ -21,17 +21,13 @@ pub(crate) enum FolderNotKept {
     Named { shown: String, error: TreeError },
 }
 
-/// Returns those of the folders `outputs` and `logs` that are not empty.
-pub(super) fn not_empty(folder: &AttemptFolder, notes: &mut Vec<Note>) -> Vec<&'static str> {
+/// Returns those of `outputs` and `logs` that exist, and are not empty folders.
+pub(super) fn not_empty(folder: &AttemptFolder) -> Vec<&'static str> {
     let mut rest = Vec::new();
     for kept in KEPT_FOLDERS {
         match folder.is_empty(kept) {
             Ok(true) => {}
             Err(error) if error.kind() == io::ErrorKind::NotFound => {}
-            Err(error) if error.kind() == io::ErrorKind::NotADirectory => {
-                notes
-                    .push(Note::incomplete(format!("`{kept}` is not a directory any more: it was not kept")));
-            }
             // Keep the folder on any other error, which the later scan reports.
             Ok(false) | Err(_) => rest.push(kept),
         }
@@ -57,8 +53,13 @@ pub(super) fn collect_default(
 ) -> Result<CollectedTree, FolderNotKept> {
     let mut collector = TreeCollector::default();
     for kept in rest {
-        collector.add_folder(kept);
-        collector.add(&folder.work().join(kept), kept, contents);
+        let place = folder.work().join(kept);
+        if fs::symlink_metadata(&place).is_ok_and(|found| !found.is_dir()) {
+            collector.add_files(&folder.work(), &[(*kept).to_owned()], contents);
+        } else {
+            collector.add_folder(kept);
+            collector.add(&place, kept, contents);
+        }
     }
     let paths = changes.written.iter().map(|entry| &entry.path);
     let beside: Vec<String> = paths.filter(|path| !is_output(path)).cloned().collect();
@@ -115,10 +116,15 @@ pub(super) fn collect_named(
     notes: &mut Vec<Note>,
 ) -> Result<CollectedTree, FolderNotKept> {
     let path = folder.output(name);
-    let is_folder = fs::symlink_metadata(&path).is_ok_and(|found| found.is_dir());
-    if !is_folder {
-        notes.push(Note::incomplete(format!("output `{name}` is not a directory any more: it was not kept")));
-        return Ok(CollectedTree { tree: FolderTree::default(), has_lost_files: false });
+    let found = fs::symlink_metadata(&path);
+    if !found.as_ref().is_ok_and(fs::Metadata::is_dir) {
+        let has_lost_files = !found.is_err_and(|error| error.kind() == io::ErrorKind::NotFound);
+        notes.extend(has_lost_files.then(|| {
+            Note::incomplete(format!(
+                "the command has replaced the directory of output `{name}`; write into it instead"
+            ))
+        }));
+        return Ok(CollectedTree { tree: FolderTree::default(), has_lost_files });
     }
     let mut collector = TreeCollector::default();
     collector.add(&path, "", contents);
@@ -159,7 +165,7 @@ mod tests {
         let folder = folder(temp.path());
         let (mut contents, mut notes) = (UploadContents::default(), Vec::new());
         for _ in 0..2 {
-            assert!(not_empty(&folder, &mut notes).is_empty());
+            assert!(not_empty(&folder).is_empty());
             let (changes, code) = Default::default();
             let found = collect_default(&folder, &[], &changes, &code, &mut contents, &mut notes).unwrap();
             assert!(found.tree.entries().is_empty());
@@ -182,7 +188,7 @@ mod tests {
         fs::remove_dir(folder.work().join("logs")).unwrap();
         fs::write(folder.work().join("logs"), "a file").unwrap();
         let (mut contents, mut notes) = (UploadContents::default(), Vec::new());
-        let rest = not_empty(&folder, &mut notes);
+        let rest = not_empty(&folder);
         let (changes, code) = Default::default();
         let CollectedTree { tree, has_lost_files } =
             collect_default(&folder, &rest, &changes, &code, &mut contents, &mut notes).unwrap();
@@ -191,11 +197,11 @@ mod tests {
         let paths: Vec<&str> = tree.entries().iter().map(|entry| entry.path.as_str()).collect();
         assert_eq!(
             paths,
-            ["outputs", "outputs/closed", "outputs/deep", "outputs/deep/model", "outputs/inside"]
+            ["logs", "outputs", "outputs/closed", "outputs/deep", "outputs/deep/model", "outputs/inside"]
         );
         assert!(blobs.iter().any(|blob| blob.as_ref() == b"weights"));
         let notes = notes.into_iter().map(|note| note.text).collect::<Vec<_>>().join("\n");
-        for expected in ["outputs/outside", "outputs/socket", "`logs` is not a directory"] {
+        for expected in ["outputs/outside", "outputs/socket"] {
             assert!(notes.contains(expected), "{notes}");
         }
     }

@@ -144,7 +144,7 @@ pub(crate) fn collect(
         }
         Err(error) => return Ok(without_results(found.finish, &error.to_string())),
     };
-    let rest = outputs::not_empty(&folder, &mut found.notes);
+    let rest = outputs::not_empty(&folder);
     let much = has_beside || !rest.is_empty() || !record.outputs.is_empty() || found.too_much;
     if effort == Effort::Light && much {
         return Err(found.finish);
@@ -292,7 +292,8 @@ impl CollectedResults {
         }
     }
 
-    fn lose_files(&mut self, text: String) {
+    /// Adds a note that says what is lost, and fails the run.
+    pub(crate) fn lose_files(&mut self, text: String) {
         self.notes.push(Note::incomplete(text));
         self.fail_for_lost_files();
     }
@@ -325,7 +326,7 @@ impl CollectedResults {
         })
     }
 
-    /// Marks the inputs whose shared files were written to, which keeps the result from being reused.
+    /// Fails the run if the shared files of an input were written to, since it may have read other data than it named.
     fn check_shared_inputs(&mut self, folder: &AttemptFolder) {
         let changed = SharedInputs::find_changed(folder).unwrap_or_else(|error| {
             self.notes.push(Note::detail(format!("its inputs could not be checked for changes: {error}")));
@@ -333,12 +334,13 @@ impl CollectedResults {
         });
         for (name, paths) in changed {
             let text = format!(
-                "input `{name}` was changed by a run on this node while the command ran, so the result may be wrong and is not \
-                 reused: {}. A job that edits its input needs `mode: download`",
+                "input `{name}` was changed by a run on this node while the command ran: {}. \
+                 A job that edits its input needs `mode: download`",
                 tidegate_remote::some_names(&paths)
             );
             self.notes.push(Note::new(NoteKind::ChangedInput, text));
             self.artifacts.inputs.push(ObservedInput { name, fingerprint: None, check: InputCheck::Changed });
+            self.fail_for_lost_files();
         }
     }
 

@@ -129,7 +129,7 @@ fn start(job: &SlurmAllocation, task: &StepTask) -> io::Result<Child> {
     }
     let mut command = if task.is_daemon {
         variables.extend(mpi::rank_variables(variables.clone(), &job.plan));
-        let mut shell = mpi::daemon_shell(&job.plan);
+        let mut shell = mpi::daemon_shell(&job.plan)?;
         shell.arg("-c");
         shell
     } else {
