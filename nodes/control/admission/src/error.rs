@@ -84,11 +84,6 @@ pub enum AdmissionFault {
     )]
     ArrayOfGangs { instances: u32, elements: u32 },
     #[error(
-        "it names GPU {number}, which the run would not see: the numbers count from 0 within the run's own GPUs, and it \
-         holds {gpus}; remove the variable, or ask for more with --gpus"
-    )]
-    UnheldGpu { number: u32, gpus: u32 },
-    #[error(
         "a URL has `****` for its password or signature, as Tidegate shows it; write it again. A package list or a variable \
          can take it from a secret, as `${{{{secrets.NAME}}}}`, and such a job can be copied"
     )]

@@ -1,6 +1,5 @@
 //! Finds jobs that do not use their GPUs as their authors expect.
 
-use crate::error::{AdmissionError, AdmissionFault};
 use tidegate_os::env_vars::PET_NNODES;
 use tidegate_scheduler::command::Submit;
 use tidegate_scheduler::resources::Need;
@@ -16,19 +15,15 @@ fn count_visible_gpus(job: &CommandJob, submit: &Submit) -> Option<u32> {
     requested.map(|gpus| gpus.milli().div_ceil(1000)).or(optional).filter(|gpus| *gpus > 0)
 }
 
-/// Refuses a job whose `CUDA_VISIBLE_DEVICES` names a GPU beyond those of the run, which would compute without it.
-pub(crate) fn check_gpu_variable(job: &CommandJob, submit: &Submit) -> Result<(), AdmissionError> {
-    let (Some(gpus), Some(value)) =
-        (count_visible_gpus(job, submit), job.environment_variables.get(VARIABLE))
-    else {
-        return Ok(());
-    };
-    let value = value.to_text();
+/// Describes the fault if the job's `CUDA_VISIBLE_DEVICES` names a GPU beyond those of the run.
+pub(crate) fn find_unheld_gpu(job: &CommandJob, submit: &Submit) -> Option<String> {
+    let gpus = count_visible_gpus(job, submit)?;
+    let value = job.environment_variables.get(VARIABLE)?.to_text();
     let mut numbers = value.split(',').filter_map(|entry| entry.trim().parse::<u32>().ok());
-    let Some(number) = numbers.find(|number| *number >= gpus) else { return Ok(()) };
-    Err(AdmissionError::new(
-        AdmissionFault::UnheldGpu { number, gpus },
-        format!("job.environment_variables.{VARIABLE}"),
+    let beyond = numbers.find(|number| *number >= gpus)?;
+    Some(format!(
+        "{VARIABLE} names GPU {beyond}, which the run would not see: the numbers count from 0 within the run's own GPUs, and \
+         it holds {gpus}; remove the variable, or ask for more with --gpus"
     ))
 }
 

@@ -8,7 +8,7 @@ use crate::data::job_paths;
 use crate::earlier_job::EarlierJob;
 use crate::environment::{KnownEnvironments, complete_environment};
 use crate::error::{AdmissionError, AdmissionFault, PathError};
-use crate::gpu_numbers::{check_gpu_variable, gpu_warning, warn_if_no_gpu, warn_if_training_alone};
+use crate::gpu_numbers::{find_unheld_gpu, gpu_warning, warn_if_no_gpu, warn_if_training_alone};
 use crate::image_digest::ImageDigests;
 use crate::job::{self, CheckedSubmission};
 use crate::limit_warnings::{KnownLimits, check_limits, load_limits};
@@ -312,7 +312,8 @@ impl<'a> Submissions<'a> {
         }
         let (imitated, of_pool) = self.fit_to_pool(&pinned, machines, &mut submit).await?;
         warnings.extend(of_pool);
-        warnings.extend(self.check_gpu_numbers(&pinned, &submit)?);
+        warnings.extend(self.refuse_if_new("job.environment_variables", find_unheld_gpu(&pinned, &submit))?);
+        warnings.extend(gpu_warning(&pinned, &submit));
         if let Some(data) =
             job_paths::resolve_pool_data(admission, &self.lookups.pool_mounts, &submit).await?
         {
@@ -333,13 +334,6 @@ impl<'a> Submissions<'a> {
         let job = Box::new(submit);
         warnings.extend(check_limits(self, &self.lookups.limits, &job, &pinned).await?);
         Ok(AdmittedCommand { job, pinned, warnings })
-    }
-
-    fn check_gpu_numbers(&self, job: &CommandJob, submit: &Submit) -> Result<Option<String>, AdmissionError> {
-        if self.provenance == JobProvenance::Request {
-            check_gpu_variable(job, submit)?;
-        }
-        Ok(gpu_warning(job, submit))
     }
 
     async fn load_rented_sizes(

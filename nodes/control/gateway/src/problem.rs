@@ -445,7 +445,6 @@ impl From<AdmissionError> for ApiError {
             AdmissionFault::ArrayOfGangs { .. } => {
                 wrong("array-of-gangs", "A run is an array or has several instances")
             }
-            AdmissionFault::UnheldGpu { .. } => wrong("unheld-gpu", "The run would not hold this GPU"),
             AdmissionFault::HiddenPassword => wrong("hidden-password", "A password is missing"),
             AdmissionFault::UnknownSize(_) | AdmissionFault::NoRentedSize(_) => {
                 wrong("unknown-size", "There is no such VM size")
