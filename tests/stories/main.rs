@@ -27,6 +27,7 @@ mod monitoring;
 mod packaging;
 mod releases;
 mod replicas;
+mod retention;
 mod run_comparison;
 mod run_runtime;
 mod runs;

@@ -142,7 +142,7 @@ fn a_schedule_fires_once_per_trigger_time_across_failovers_and_an_outage() -> Re
 }
 
 #[test]
-fn schedule_apply_reports_a_trigger_that_never_fires_or_steps_that_are_reused() -> Result<()> {
+fn a_trigger_that_never_fires_is_refused_and_a_scheduled_step_runs_each_time() -> Result<()> {
     let cluster = TestCluster::up()?;
     let apply = |trigger: &str| {
         let text = format!("name: s\n{trigger}create_job: {{jobs: {{a: {{command: 'true'}}}}}}\n");
@@ -150,9 +150,13 @@ fn schedule_apply_reports_a_trigger_that_never_fires_or_steps_that_are_reused() 
     };
     let never = apply("trigger: {type: cron, expression: 0 0 30 2 *}\n")?.ended_with(3)?;
     assert!(never.stderr.contains("no time of this trigger is to come"), "{never}");
-    assert!(apply(HOURLY)?.succeeded()?.stderr.contains("force_rerun"));
-    let run = cluster.json(["schedule", "run", "s"])?["name"].take();
-    assert_eq!(cluster.wait_for_end_of(run.as_str().unwrap_or_default())?, "Completed");
+    apply(HOURLY)?.succeeded()?;
+    for _ in 0..2 {
+        let run = cluster.json(["schedule", "run", "s"])?["name"].take();
+        let run = run.as_str().unwrap_or_default();
+        cluster.wait_for_end_of(run)?;
+        assert_eq!(cluster.run(run)?["result"], "all steps completed");
+    }
     assert_eq!(cluster.json(["schedule", "show", "s"])?["last_times"], json!([]));
     Ok(())
 }

@@ -27,12 +27,61 @@ fn the_parallel_example_runs_and_is_reused() -> Result<()> {
     let cluster = TestCluster::up()?;
     let file = crate::examples::files::folder().join("batch/score.yml").display().to_string();
     for (name, how) in [("a", "all steps completed"), ("b", "all steps were reused")] {
-        cluster.tidegate(["submit", &file, "--name", name, "--wait"])?.succeeded()?;
+        cluster.tidegate(["submit", &file, "--name", name, "--reuse", "--wait"])?.succeeded()?;
         assert_eq!(cluster.run(name)?["result"], format!("{how}; 3 items read, 3 scored, 0 failed"));
     }
     let failed =
         cluster.tidegate(["submit", &file, "--set", "task.entry_script=lost.py", "--wait"])?.ended_with(1)?;
     assert!(failed.to_string().contains("shard 0: the code has no Python file lost.py"), "{failed}");
+    Ok(())
+}
+
+/// Notes each file that it begins. Until the file `mended` exists, it fails for `b`, and returns no row for `c`.
+const FRAGILE: &str = "
+import os
+def run(paths):
+    name, tally = os.path.basename(paths[0]), os.environ['TALLY']
+    with open(tally + '/begun', 'a') as begun:
+        begun.write(name)
+    if name in 'bc' and not os.path.exists(tally + '/mended'):
+        return {'c': []}[name]
+    return [name]
+";
+
+#[test]
+fn a_job_with_failed_items_fails_with_its_rows_and_a_retry_scores_the_rest() -> Result<()> {
+    let cluster = TestCluster::up()?;
+    let home = cluster.home();
+    home.write("src/score.py", FRAGILE)?;
+    for name in ["a", "b", "c", "d", "e"] {
+        home.write(&format!("in/{name}"), "")?;
+    }
+    let job = json!({
+        "type": "parallel", "resources": {"instance_count": 3, "cpus": 1}, "mini_batch_size": 1,
+        "inputs": {"files": {"path": "in"}}, "input_data": "${{inputs.files}}", "outputs": {"o": {}},
+        "environment_variables": {"TALLY": home.path()}, "settings": {"continue_on_step_failure": false},
+        "task": {"code": "src", "entry_script": "score.py", "append_row_to": "${{outputs.o}}/rows"},
+    });
+    home.write("job.yml", job.to_string())?;
+    let read_rows = |folder: &str| {
+        run_line(&cluster, &format!("run download p --out {folder}"))?.succeeded()?;
+        anyhow::Ok(fs::read_to_string(home.path().join(folder).join("named/o/rows"))?)
+    };
+
+    let failed = run_line(&cluster, "submit job.yml --name p --wait")?.ended_with(1)?;
+    assert!(failed.stderr.contains("5 items read, 3 scored, 2 failed"), "{failed}");
+    assert_eq!(read_rows("partial")?, "a\nd\ne\n");
+    run_line(&cluster, "submit job.yml --set error_threshold=2 --wait")?.succeeded()?;
+    run_line(&cluster, "run retry p")?.succeeded()?;
+    assert_eq!(cluster.wait_for_end_of("p")?, "Failed");
+
+    home.write("mended", "")?;
+    home.write("begun", "")?;
+    run_line(&cluster, "run retry p")?.succeeded()?;
+    assert_eq!(cluster.wait_for_end_of("p")?, "Completed");
+    assert_eq!(read_rows("whole")?, "a\nb\nc\nd\ne\n");
+    let begun = fs::read_to_string(home.path().join("begun"))?;
+    assert!(begun == "bc" || begun == "cb", "{begun}");
     Ok(())
 }
 

@@ -1,6 +1,7 @@
-//! Only the steps that have changed run again.
+//! On request, only the steps that have changed run again.
 
 use super::{run_stdout, server, step, submit};
+use crate::cli_usability::sh;
 use anyhow::Result;
 use serde_json::{Value, json};
 use tidegate_tests::{CommandResult, TestCluster, tidegate_binary};
@@ -25,7 +26,7 @@ fn run_project(cluster: &TestCluster, name: &str, script_of_b: &str) -> Result<V
         pipeline["jobs"][key]["code"] = key.into();
     }
     let file = cluster.home().write(&format!("{name}/pipeline.yml"), pipeline.to_string())?;
-    run_stdout(cluster, &format!("submit {}", file.display()))?;
+    run_stdout(cluster, &format!("submit {} --reuse", file.display()))?;
     cluster.wait_for_end_of(name)?;
     let started = steps.iter().filter(|(key, _)| *key != "d" || script_of_b != "false");
     started.map(|(key, _)| reuse(cluster, &format!("{name}-{key}"))).collect()
@@ -153,5 +154,72 @@ fn a_step_reruns_if_a_secret_changed_its_outputs_are_gone_or_it_is_forced() -> R
     run("g", &only, false)?;
     only["is_deterministic"] = true.into();
     assert_eq!(run("h", &only, false)?, "not reused: run g-s was not deterministic");
+    Ok(())
+}
+
+#[test]
+fn steps_run_again_unless_reuse_is_asked_for() -> Result<()> {
+    let cluster = server()?;
+    let mut fixed = step("true", &[]);
+    fixed["is_deterministic"] = true.into();
+    let jobs = json!({"a": step("echo a", &[]), "b": step("true", &["a"]), "fixed": fixed});
+    let file = cluster.job(&json!({"type": "pipeline", "jobs": jobs}).to_string())?;
+    let run = |name: &str, options: &str| {
+        let printed =
+            sh(&cluster, &format!("tidegate submit {file} -n {name} --wait {options}"))?.succeeded()?;
+        let steps = ["a", "b", "fixed"].iter().map(|step| reuse(&cluster, &format!("{name}-{step}")));
+        anyhow::Ok((printed.stderr, steps.collect::<Result<Vec<_>>>()?))
+    };
+
+    assert!(!run("p", "")?.0.contains("--reuse"));
+    let (printed, steps) = run("q", "")?;
+    assert!(printed.contains("--reuse would skip 2 steps"), "{printed}");
+    assert_eq!(steps, ["", "", "reused from run p-fixed"]);
+    assert_eq!(run("r", "--reuse")?.1, ["q-a", "q-b", "p-fixed"].map(|run| format!("reused from run {run}")));
+
+    let refused = sh(&cluster, "tidegate submit --reuse -- true")?.ended_with(2)?;
+    assert!(refused.stderr.contains("a command always runs"), "{refused}");
+    Ok(())
+}
+
+#[test]
+fn a_repeated_sweep_sees_data_that_is_no_declared_input() -> Result<()> {
+    let cluster = TestCluster::up()?;
+    let labels = cluster.home().path().join("labels").display().to_string();
+    cluster.home().write(
+        "project/train.sh",
+        format!("tidegate metric loss=$((($1 - $(cat {labels})) * ($1 - $(cat {labels}))))"),
+    )?;
+    let sweep = |name: &str, best: u32| {
+        let lines = format!(
+            "echo {best} > {labels}; tidegate sweep -n {name} --minimize loss -- sh train.sh '{{x=1,2,3}}'"
+        );
+        let printed = sh(&cluster, &lines)?.succeeded()?.stderr;
+        let trials: Value = cluster.caller()?.get(&format!("/runs/{name}/trials"))?.json()?;
+        assert_eq!(trials["best"]["values"]["x"], best);
+        anyhow::Ok(printed)
+    };
+    assert!(!sweep("before", 1)?.contains("--reuse"));
+    let printed = sweep("after", 3)?;
+    assert!(printed.contains("--reuse would skip 3 trials"), "{printed}");
+    Ok(())
+}
+
+#[test]
+fn a_continued_pipeline_keeps_the_trials_of_its_own_sweep() -> Result<()> {
+    let cluster = TestCluster::up()?;
+    let pipeline = "jobs:
+  tune:
+    type: sweep
+    trial: {command: 'echo ${{search_space.x}}'}
+    sampling_algorithm: grid
+    search_space: {x: {type: choice, values: [1, 2]}}
+  check: {command: 'false'}";
+    cluster.home().write("project/steps.yml", pipeline)?;
+    let lines = "for name in first other; do ! tidegate submit steps.yml -n $name --wait; done
+        tidegate continue first -n second --set jobs.check.command=: --wait";
+    sh(&cluster, lines)?.succeeded()?;
+    assert_eq!(reuse(&cluster, "other-tune-2")?, "");
+    assert_eq!(reuse(&cluster, "second-tune-2")?, "reused from run first-tune-2");
     Ok(())
 }
