@@ -5,6 +5,7 @@
 
 mod changed_defaults;
 mod environments;
+mod results;
 
 pub use changed_defaults::report_changed_defaults;
 

@@ -253,6 +253,12 @@ impl PipelineDocument {
         Ok(warnings)
     }
 
+    /// Parses a reference to a registered component into its name, and its version or `latest`.
+    pub fn parse_component_name(written: &str) -> Option<(&str, &str)> {
+        let node = YamlNode { value: tree::Value::Null, position: tree::TextPosition::default() };
+        parse_registered_name(&Field::root(&node, &SourceText::new("", "")), written).ok()
+    }
+
     fn with_compiler<'a, T>(
         &self,
         find: FindComponent<'a>,

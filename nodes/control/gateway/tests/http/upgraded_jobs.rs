@@ -126,3 +126,38 @@ fn stored_jobs_get_the_environment_that_they_ran_in_and_doctor_names_them() {
     put_schedule(&server, "nightly", read(&server, "schedules/nightly", "/create_job"));
     assert!(!finding().contains("nightly") && finding().contains("e.d"), "{}", finding());
 }
+
+#[test]
+fn doctor_names_the_schedules_that_relied_on_reuse_or_on_failed_items() {
+    let data = tempfile::tempdir().unwrap();
+    let server = TestGateway::of(config(data.path(), "127.0.0.1:0".parse().unwrap()));
+    put(&server, "/pools/default", json!({"type": "amlcompute", "max_instances": 0}));
+    put(&server, "/components/stable", json!({"definition": {"command": "true", "is_deterministic": true}}));
+    let pipeline = |step: Value| json!({"type": "pipeline", "jobs": {"first": {"command": "true", "is_deterministic": false}, "a": step}});
+    let mut scoring = json!({
+        "type": "parallel", "is_deterministic": false, "input_data": "${{inputs.rows}}", "task": {"model": "${{inputs.rows}}"},
+        "inputs": {"rows": "${{parent.jobs.first.outputs.artifacts}}"},
+    });
+    let strict = pipeline(scoring.clone());
+    scoring["error_threshold"] = json!(-1);
+
+    for (name, job) in [
+        ("command", json!({"command": "true"})),
+        ("asking", pipeline(json!({"component": "azureml:stable@latest"}))),
+        ("silent", pipeline(json!({"command": "true"}))),
+        ("strict", strict),
+        ("lenient", pipeline(scoring)),
+    ] {
+        put_schedule(&server, name, job);
+        let labels = [(UPGRADED.to_owned(), Some("{}".to_owned()))].into();
+        let key = AssetKey::new("default", AssetKind::SCHEDULE, name);
+        let mark = AssetCommand::new(key, AssetChange::Label { version: None, labels });
+        let marked = server.controller().execute(None, ClientCommand::Asset(Box::new(mark)));
+        actix_rt::System::new().block_on(marked).unwrap();
+    }
+
+    let findings = server.get("/vitals").json()["changed_defaults"].take();
+    let texts = findings.as_array().unwrap().iter().map(|finding| finding["text"].as_str().unwrap());
+    let named: Vec<&str> = texts.map(|text| text.rsplit_once(": ").unwrap().1).collect();
+    assert_eq!(named, ["schedule silent", "schedule strict"], "{findings}");
+}

@@ -3,6 +3,7 @@
 //! Each such default is a row of [`CHANGED_DEFAULTS`]. A row sees only what has not been applied since the upgrade.
 
 use super::UpgradeRecord;
+use super::results::UpgradedJob;
 use tidegate_api::{ConditionView, Severity};
 use tidegate_controller::{ClusterSettings, ProviderSettings};
 use tidegate_scheduler::State;
@@ -21,6 +22,7 @@ enum Upgraded<'a> {
     /// A schedule, a deployment or a batch deployment.
     Asset {
         record: UpgradeRecord,
+        job: Option<UpgradedJob<'a>>,
     },
 }
 
@@ -45,6 +47,18 @@ const CHANGED_DEFAULTS: &[ChangedDefault] = &[
         text: "these never got the environment that they named, and now name what they ran in, usually `host`",
         remedy: "apply each again, with the environment that it needs or with `environment: host`",
         affects: |subject| matches!(subject, Upgraded::Asset { record, .. } if record.has_other_environment),
+    },
+    ChangedDefault {
+        kind: "defaults.reuse",
+        text: "these now run all their steps or trials each time, and no longer reuse unchanged ones",
+        remedy: "apply each again; to skip unchanged work, add `is_deterministic: true` to its steps, its sweep or its `settings`",
+        affects: |subject| matches!(subject, Upgraded::Asset { job: Some(job), .. } if job.was_reused()),
+    },
+    ChangedDefault {
+        kind: "defaults.failed-items",
+        text: "these now fail if any item of a parallel step fails",
+        remedy: "apply each again; to allow failed items, set `error_threshold` to their number, or to -1",
+        affects: |subject| matches!(subject, Upgraded::Asset { job: Some(job), .. } if job.allowed_failures()),
     },
 ];
 
@@ -72,7 +86,7 @@ pub fn report_changed_defaults(state: &State, cluster: &ClusterSettings) -> Vec<
 }
 
 /// Lists the subjects with their names. One that cannot be read is left out, since its own loop reports that.
-fn list_upgraded<'a>(state: &State, cluster: &'a ClusterSettings) -> Vec<(String, Upgraded<'a>)> {
+fn list_upgraded<'a>(state: &'a State, cluster: &'a ClusterSettings) -> Vec<(String, Upgraded<'a>)> {
     let describe = |kind: &str, workspace: &str, name: &str| match workspace {
         DEFAULT_WORKSPACE => format!("{kind} {name}"),
         _ => format!("{kind} {name} in {workspace}"),
@@ -92,7 +106,8 @@ fn list_upgraded<'a>(state: &State, cluster: &'a ClusterSettings) -> Vec<(String
     }
     for (key, asset) in state.assets().list_upgraded() {
         if let Some(record) = asset.labels().get(UPGRADED).and_then(|text| serde_json::from_str(text).ok()) {
-            all.push((describe(key.kind.name, &key.workspace, &key.name), Upgraded::Asset { record }));
+            let job = UpgradedJob::of(state, key);
+            all.push((describe(key.kind.name, &key.workspace, &key.name), Upgraded::Asset { record, job }));
         }
     }
     all
