@@ -9,6 +9,7 @@ use tidegate_controller::{ClusterSettings, ProviderSettings};
 use tidegate_scheduler::State;
 use tidegate_scheduler::asset::UPGRADED;
 use tidegate_scheduler::ids::{DEFAULT_WORKSPACE, SERVERLESS};
+use tidegate_scheduler::policy::SlurmPoolOptions;
 
 /// The number of subjects that a finding names.
 const NAMED: usize = 20;
@@ -18,6 +19,7 @@ enum Upgraded<'a> {
     Pool {
         provider: Box<ProviderSettings>,
         cluster: &'a ClusterSettings,
+        slurm: SlurmPoolOptions,
     },
     /// A schedule, a deployment or a batch deployment.
     Asset {
@@ -60,7 +62,23 @@ const CHANGED_DEFAULTS: &[ChangedDefault] = &[
         remedy: "apply each again; to allow failed items, set `error_threshold` to their number, or to -1",
         affects: |subject| matches!(subject, Upgraded::Asset { job: Some(job), .. } if job.allowed_failures()),
     },
+    ChangedDefault {
+        kind: "defaults.slurm",
+        text: "these now refuse a Slurm script that names what they lack, and give each of its nodes a machine or a VM",
+        remedy: "try your scripts with `tidegate sbatch --test-only`; then apply each pool again, without `slurm.defaults`",
+        affects: |subject| matches!(subject, Upgraded::Pool { provider, slurm, .. } if is_set_up_for_slurm(provider, slurm)),
+    },
 ];
+
+/// Any pool takes batch scripts, so only its settings can tell that people submit some.
+fn is_set_up_for_slurm(provider: &ProviderSettings, slurm: &SlurmPoolOptions) -> bool {
+    let shared = match provider {
+        ProviderSettings::Local(settings) => &settings.shared_directories,
+        ProviderSettings::Machines(settings) => &settings.shared_directories,
+        ProviderSettings::Rented(settings) => &settings.shared_directories,
+    };
+    !shared.is_empty() || *slurm != SlurmPoolOptions::default()
+}
 
 fn builds_more(subject: &Upgraded<'_>) -> bool {
     let Upgraded::Pool { provider, cluster, .. } = subject else { return false };
@@ -100,7 +118,7 @@ fn list_upgraded<'a>(state: &'a State, cluster: &'a ClusterSettings) -> Vec<(Str
         {
             all.push((
                 describe("pool", &settings.workspace, &settings.name),
-                Upgraded::Pool { provider: Box::new(provider), cluster },
+                Upgraded::Pool { provider: Box::new(provider), cluster, slurm: state.pool_options(id).slurm },
             ));
         }
     }
@@ -111,4 +129,18 @@ fn list_upgraded<'a>(state: &'a State, cluster: &'a ClusterSettings) -> Vec<(Str
         }
     }
     all
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_pool_with_the_removed_level_of_slurms_defaults_is_named() {
+        let provider = ProviderSettings::Machines(Default::default());
+        let mut slurm = SlurmPoolOptions::default();
+        assert!(!is_set_up_for_slurm(&provider, &slurm));
+        slurm.defaults = 1;
+        assert!(is_set_up_for_slurm(&provider, &slurm));
+    }
 }
