@@ -46,7 +46,12 @@ for word; do
 done
 tidegate metric random_metric=1 test-multi_logloss=1
 """
-CONTENT = {"MLmodel": "flavors: {}", "MLTable": "paths: []", "conda.yaml": "dependencies: [python]", "Dockerfile": "FROM scratch"}
+CONTENT = {
+    "MLmodel": "flavors: {}",
+    "MLTable": "paths: []",
+    "conda.yaml": "{name: stand-in, dependencies: [python]}",
+    "Dockerfile": "FROM scratch",
+}
 #: The images and environments that the files name. The server maps them to an empty directory, so runs get the mock programs.
 MAPPED = (Path(__file__).parents[2] / "stories/azure/environments.txt").read_text().split()
 HOSTS = ["https://azuremlexamples", "https://dprepdata", "wasbs://account-name"]

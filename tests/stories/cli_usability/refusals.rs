@@ -78,3 +78,19 @@ fn a_result_with_unrecorded_deletions_is_not_laid_over_the_project() -> Result<(
     );
     Ok(())
 }
+
+#[test]
+fn an_environment_that_would_lose_its_packages_or_its_system_is_refused() -> Result<()> {
+    let cluster = TestCluster::up()?;
+    cluster.map_environments(&["base"])?;
+    let files = "echo '{command: x, environment: {image: base, os_type: windows}}' > windows.yml
+        echo '{command: \"true\", environment: {image: base, conda_file: {name: own, dependencies: [r]}}}' > both.yml";
+    run_stdout(&cluster, files)?;
+    ensure_refused(&cluster, "tidegate submit windows.yml", "Windows")?;
+    ensure_refused(&cluster, "tidegate submit both.yml", "maps its image")?;
+
+    cluster.map_environments(&["conda:own"])?;
+    run_stdout(&cluster, "tidegate submit both.yml --name both --wait")?;
+    assert_contains(&cluster.run("both")?["attempts"][0]["environment"].to_string(), &["conda:own: "]);
+    Ok(())
+}

@@ -21,7 +21,7 @@ fn stand_in(cluster: &TestCluster, folder: &str, keys: &Value) -> Result<()> {
     let environment = &keys["environment"];
     write(&keys["model"]["path"], "/MLmodel", "flavors: {}")?;
     write(&code["code"], &format!("/{}", code["scoring_script"].as_str().unwrap_or_default()), "")?;
-    write(&environment["conda_file"], "", "dependencies: [python]")?;
+    write(&environment["conda_file"], "", "{name: stand-in, dependencies: [python]}")?;
     write(&environment["build"]["path"], "/Dockerfile", "FROM scratch").map(drop)
 }
 

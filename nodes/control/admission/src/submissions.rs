@@ -254,6 +254,7 @@ impl<'a> Submissions<'a> {
             )
             .await?,
         );
+        warnings.extend(self.check_environment(&request.job.environment)?);
         let alone = warn_if_training_alone(&request.job);
         if request.job.tidegate.slurm.is_some() {
             // A batch script runs on its first node only, so its `torchrun` may be just one of its steps.

@@ -1,11 +1,27 @@
 //! The settings that control which environments a node builds for runs.
 
-use std::path::{Path, PathBuf};
+use std::{
+    collections::BTreeMap,
+    io,
+    path::{Path, PathBuf},
+    process::Command,
+    sync::Mutex,
+    time::{Duration, Instant},
+};
 
 use serde::{Deserialize, Serialize};
-use tidegate_os::search_path::{CONDA_PROGRAMS, CONTAINER_PROGRAMS, find_tool, find_uv};
+use tidegate_os::{
+    command::run_with_timeout,
+    locked,
+    search_path::{CONDA_PROGRAMS, CONTAINER_PROGRAMS, find_tool, find_uv},
+};
 use tidegate_spec::OutsideAccess;
 use tidegate_types::build_tools::BuildTools;
+
+/// How long docker's engine may take to answer. A client that cannot reach one says so at once.
+const ENGINE_TIMEOUT: Duration = Duration::from_secs(1);
+/// How long the answer is remembered, since each submission asks for the tools.
+const ENGINE_INTERVAL: Duration = Duration::from_secs(30);
 
 /// Which environments a node makes for runs, and from where.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -48,10 +64,11 @@ impl PreparationSettings {
     /// Searches this machine for the programs that build environments. `uv` is the configured path of that program.
     pub fn find_tools(&self, uv: Option<&Path>) -> BuildTools {
         let installer = BuildTools::PIP.union(BuildTools::PYTHONS);
+        let engine = find_tool(self.container_program.as_deref(), &CONTAINER_PROGRAMS);
         let found = [
             (find_uv(uv), installer.union(BuildTools::UV)),
             (find_tool(self.conda_program.as_deref(), &CONDA_PROGRAMS), installer.union(BuildTools::CONDA)),
-            (find_tool(self.container_program.as_deref(), &CONTAINER_PROGRAMS), BuildTools::CONTAINERS),
+            (engine.filter(|program| reaches_engine(program)), BuildTools::CONTAINERS),
         ];
         let found = found.into_iter().filter_map(|(program, tools)| program.map(|_| tools));
         found.fold(BuildTools::NONE, BuildTools::union)
@@ -59,5 +76,41 @@ impl PreparationSettings {
 
     pub(crate) fn is_default(&self) -> bool {
         *self == Self::default()
+    }
+}
+
+/// Returns `false` if `program` is a `docker` client whose daemon is not running, or is closed to this user.
+fn reaches_engine(program: &Path) -> bool {
+    static ANSWERS: Mutex<BTreeMap<PathBuf, (Instant, bool)>> = Mutex::new(BTreeMap::new());
+    if !program.ends_with("docker") {
+        return true;
+    }
+    let mut answers = locked(&ANSWERS);
+    if let Some((_, is_reached)) = answers.get(program).filter(|(at, _)| at.elapsed() < ENGINE_INTERVAL) {
+        return *is_reached;
+    }
+
+    let is_reached = match run_with_timeout(Command::new(program).arg("version"), ENGINE_TIMEOUT) {
+        Ok(answer) => answer.succeeded,
+        // A daemon that is busy or starting must not make a pool refuse its jobs.
+        Err(error) => error.kind() == io::ErrorKind::TimedOut,
+    };
+    answers.insert(program.to_owned(), (Instant::now(), is_reached));
+    is_reached
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_docker_client_counts_only_if_it_reaches_its_engine() {
+        for (mock, is_tool) in [("/bin/true", true), ("/bin/false", false)] {
+            let folder = tempfile::tempdir().unwrap();
+            let program = folder.path().join("docker");
+            std::os::unix::fs::symlink(mock, &program).unwrap();
+            let settings = PreparationSettings { container_program: Some(program), ..Default::default() };
+            assert_eq!(settings.find_tools(None).overlaps(BuildTools::CONTAINERS), is_tool, "{mock}");
+        }
     }
 }

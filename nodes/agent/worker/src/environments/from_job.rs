@@ -230,15 +230,12 @@ impl NodeEnvironments {
 
 /// Returns the name that users are shown for the environment `wanted`.
 fn display_name(wanted: &EnvironmentRef) -> String {
-    let is_named = |key: &String| match wanted {
-        EnvironmentRef::Reference(_) => true,
+    let mut names = match wanted.definition() {
         // An environment with packages is not named after its base image.
-        EnvironmentRef::Inline(inline) => {
-            let has_packages = inline.conda_file.is_some() || inline.project.is_some();
-            !has_packages || inline.name.is_some() || key.starts_with("conda:")
-        }
+        Some(inline) if inline.has_packages() => inline.list_own_keys(),
+        _ => wanted.lookup_keys(),
     };
-    wanted.lookup_keys().pop().filter(is_named).unwrap_or_else(|| NAMELESS.to_owned())
+    names.pop().unwrap_or_else(|| NAMELESS.to_owned())
 }
 
 fn refuse(reason: String) -> End {

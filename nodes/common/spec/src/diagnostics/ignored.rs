@@ -50,9 +50,7 @@ pub(crate) fn find_ignored_access(job: &CommandJob) -> Vec<SpecError> {
 /// Returns an error for each key of an inline environment that has no effect.
 fn find_ignored_environment(job: &CommandJob) -> Vec<SpecError> {
     let EnvironmentRef::Inline(environment) = &job.environment else { return Vec::new() };
-    let is_windows = environment.os_type.as_deref() == Some("windows");
     let keys = [
-        ("os_type", is_windows, "runs use the system of the node"),
         ("datastore", environment.datastore.is_some(), "no file of an environment is uploaded"),
         ("inference_config", environment.inference_config.is_some(), "only deployments serve requests"),
         ("auto_delete_setting", environment.auto_delete_setting.is_some(), "no environment is deleted"),

@@ -81,7 +81,7 @@ job_keys! {
         #[key(read::FILES, changes = Result)]
         pub files: BTreeMap<String, String>,
 
-        /// The operating system: `linux`. The value `windows` has no effect.
+        /// The operating system: `linux`. A job with `windows` is refused.
         #[key(text(read::parse_os), changes = Result)]
         pub os_type: Option<String>,
 

@@ -2,7 +2,7 @@
 
 use super::{JobProvenance, Submissions};
 use crate::error::{AdmissionError, AdmissionFault};
-use tidegate_spec::{CommandJob, DataKind, RemoteData, SpecError};
+use tidegate_spec::{CommandJob, DataKind, EnvironmentRef, RemoteData, SpecError};
 
 impl Submissions<'_> {
     /// Refuses a new job for its `fault` at `key`. What an earlier release has stored goes on running, so there the
@@ -26,6 +26,29 @@ impl Submissions<'_> {
             return Ok(());
         }
         SpecError::refuse_unhonoured(warnings).map_err(AdmissionError::in_job)
+    }
+
+    /// Checks that a run would get all that its `environment` defines. Returns warnings.
+    pub(super) fn check_environment(
+        &self,
+        environment: &EnvironmentRef,
+    ) -> Result<Vec<String>, AdmissionError> {
+        let Some(definition) = environment.definition() else { return Ok(Vec::new()) };
+        let mut warnings = Vec::new();
+        if definition.os_type.as_deref() == Some("windows") {
+            let why = "nodes run Linux, and not Windows; remove `os_type` if the job works there";
+            warnings.extend(self.refuse_if_new("job.environment.os_type", Some(why.to_owned()))?);
+        }
+
+        if definition.has_packages() && self.admission.find_mapping(environment).is_some() {
+            let table = self.admission.controller.settings().environments();
+            if !definition.list_own_keys().iter().any(|key| table.contains_key(key)) {
+                let why = "`environments` maps its image to packages on the nodes, so its own packages would not be \
+                           installed; remove the `image` to have them built, or map the environment's `name` too";
+                warnings.extend(self.refuse_if_new("job.environment", Some(why.to_owned()))?);
+            }
+        }
+        Ok(warnings)
     }
 
     /// Checks that the outputs of the pinned `job` of the run `run` replace no results. Returns warnings.

@@ -43,9 +43,9 @@ fn store_earlier_jobs(server: &TestGateway) {
         "/pools/conda",
         json!({"type": "amlcompute", "max_instances": 0, "tidegate": {"conda": true}}),
     );
-    ["lab", "kept", "base"].into_iter().for_each(|name| map(name, json!({"venv": "/srv/lab"})));
+    ["lab", "kept", "conda:base"].into_iter().for_each(|name| map(name, json!({"venv": "/srv/lab"})));
 
-    let both = json!({"image": "base", "conda_file": {"dependencies": ["python"]}});
+    let both = json!({"image": "base", "conda_file": {"name": "base", "dependencies": ["python"]}});
     let steps = json!({
         "plain": {"command": "true", "environment": NAMED},
         "built": {"command": "true", "environment": both, "compute": "conda"},
@@ -67,7 +67,7 @@ fn store_earlier_jobs(server: &TestGateway) {
     );
     wait_for("an instance", || (list_runs(server).len() == 1).then_some(()));
 
-    ["lab", "base"].into_iter().for_each(|name| map(name, Value::Null));
+    ["lab", "conda:base"].into_iter().for_each(|name| map(name, Value::Null));
     for (kind, name) in [
         (AssetKind::SCHEDULE, "nightly"),
         (AssetKind::SCHEDULE, "mapped"),
@@ -110,7 +110,7 @@ fn stored_jobs_get_the_environment_that_they_ran_in_and_doctor_names_them() {
         (
             "schedules/nightly",
             "/create_job/jobs/built/environment",
-            json!({"conda_file": {"dependencies": ["python"]}}),
+            json!({"conda_file": {"name": "base", "dependencies": ["python"]}}),
         ),
         ("schedules/mapped", "/create_job/environment", json!("azureml:kept")),
         ("deployments/e.d", "/environment", json!("host")),
@@ -140,11 +140,14 @@ fn doctor_names_the_schedules_that_relied_on_reuse_or_on_failed_items() {
     });
     let strict = pipeline(scoring.clone());
     scoring["error_threshold"] = json!(-1);
+    let spread =
+        json!({"command": "true", "is_deterministic": false, "tidegate": {"distinct_machines": true}});
 
     for (name, job) in [
         ("command", json!({"command": "true"})),
         ("asking", pipeline(json!({"component": "azureml:stable@latest"}))),
         ("silent", pipeline(json!({"command": "true"}))),
+        ("spread", pipeline(spread)),
         ("strict", strict),
         ("lenient", pipeline(scoring)),
     ] {
@@ -159,5 +162,5 @@ fn doctor_names_the_schedules_that_relied_on_reuse_or_on_failed_items() {
     let findings = server.get("/vitals").json()["changed_defaults"].take();
     let texts = findings.as_array().unwrap().iter().map(|finding| finding["text"].as_str().unwrap());
     let named: Vec<&str> = texts.map(|text| text.rsplit_once(": ").unwrap().1).collect();
-    assert_eq!(named, ["schedule silent", "schedule strict"], "{findings}");
+    assert_eq!(named, ["schedule spread", "schedule silent", "schedule strict"], "{findings}");
 }

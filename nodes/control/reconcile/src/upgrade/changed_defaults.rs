@@ -4,12 +4,15 @@
 
 use super::UpgradeRecord;
 use super::results::UpgradedJob;
+use serde_json::Value;
 use tidegate_api::{ConditionView, Severity};
 use tidegate_controller::{ClusterSettings, ProviderSettings};
 use tidegate_scheduler::State;
-use tidegate_scheduler::asset::UPGRADED;
-use tidegate_scheduler::ids::{DEFAULT_WORKSPACE, SERVERLESS};
-use tidegate_scheduler::policy::SlurmPoolOptions;
+use tidegate_scheduler::asset::{AssetKey, LATEST, UPGRADED};
+use tidegate_scheduler::command::PoolSettings;
+use tidegate_scheduler::ids::{DEFAULT_WORKSPACE, SERVERLESS, THIS_MACHINE};
+use tidegate_scheduler::policy::{Preemption, SlurmPoolOptions};
+use tidegate_spec::{PipelineDocument, compute_name};
 
 /// The number of subjects that a finding names.
 const NAMED: usize = 20;
@@ -17,15 +20,21 @@ const NAMED: usize = 20;
 /// Something that was last applied before the upgrade.
 enum Upgraded<'a> {
     Pool {
+        settings: &'a PoolSettings,
+        has_gpu_quota: bool,
         provider: Box<ProviderSettings>,
         cluster: &'a ClusterSettings,
         slurm: SlurmPoolOptions,
     },
     /// A schedule, a deployment or a batch deployment.
-    Asset {
-        record: UpgradeRecord,
-        job: Option<UpgradedJob<'a>>,
-    },
+    Asset { record: UpgradeRecord, job: Option<UpgradedJob<'a>>, commands: Vec<StoredCommand> },
+}
+
+/// A job or a step that has no steps itself.
+struct StoredCommand {
+    keys: Value,
+    /// Whether it runs on the server's own machine, and that has GPUs.
+    is_beside_own_gpus: bool,
 }
 
 struct ChangedDefault {
@@ -49,6 +58,47 @@ const CHANGED_DEFAULTS: &[ChangedDefault] = &[
         text: "these never got the environment that they named, and now name what they ran in, usually `host`",
         remedy: "apply each again, with the environment that it needs or with `environment: host`",
         affects: |subject| matches!(subject, Upgraded::Asset { record, .. } if record.has_other_environment),
+    },
+    ChangedDefault {
+        kind: "defaults.default-environments",
+        text: "these have a Spark or AutoML job without an environment, which now builds its packages or does not start",
+        remedy: "apply each again, with `environment: host` if the machine's packages should be used",
+        affects: |subject| subject.has_command_with(StoredCommand::gets_default_packages),
+    },
+    ChangedDefault {
+        kind: "defaults.distinct-machines",
+        text: "these now wait for a machine or a whole VM for each instance, or are rejected",
+        remedy: "apply each again, with `distinct_machines: false` if its instances may share one",
+        affects: |subject| {
+            subject.has_command_with(|command| command.keys["tidegate"]["distinct_machines"] == true)
+        },
+    },
+    ChangedDefault {
+        kind: "defaults.held-gpus",
+        text: "on the server's machine, a command that asks for no GPU now sees at most one, and a deployment none",
+        remedy: "state `resources.gpus` in their jobs; then apply each again",
+        affects: |subject| {
+            matches!(subject, Upgraded::Pool { settings, .. } if is_own_machine_with_gpus(settings))
+                || subject.has_command_with(StoredCommand::has_lost_gpus)
+        },
+    },
+    ChangedDefault {
+        kind: "defaults.foreign-gpus",
+        text: "these now give no run a GPU while outside processes hold more than a quarter of its memory",
+        remedy: "look for `foreign` in `tidegate gpu list`, remove `foreign_gpus` from their files, and apply each again",
+        affects: |subject| matches!(subject, Upgraded::Pool { settings, provider, .. } if may_have_foreign_gpus(settings, provider)),
+    },
+    ChangedDefault {
+        kind: "defaults.guarantees",
+        text: "their guarantees and limits now count the GPUs that fractions occupy, and an owner takes back its GPUs' CPUs and memory",
+        remedy: "raise a limit under which users run many fractions, remove `guarantees` from their files, and apply each again",
+        affects: |subject| matches!(subject, Upgraded::Pool { settings, has_gpu_quota: true, .. } if may_have_gpus(settings)),
+    },
+    ChangedDefault {
+        kind: "defaults.preemption",
+        text: "in these, neither a long wait nor many preemptions protect a run from a higher band any more",
+        remedy: "protect runs with `preemptible: false` or `min_run_time`; then apply each pool again",
+        affects: |subject| matches!(subject, Upgraded::Pool { settings, .. } if settings.policy.preemption != Preemption::None),
     },
     ChangedDefault {
         kind: "defaults.reuse",
@@ -87,6 +137,75 @@ fn builds_more(subject: &Upgraded<'_>) -> bool {
     !is_stated && !matches!(**provider, ProviderSettings::Local(_))
 }
 
+/// Nobody else works on a rented VM.
+fn may_have_foreign_gpus(pool: &PoolSettings, provider: &ProviderSettings) -> bool {
+    may_have_gpus(pool) && !matches!(provider, ProviderSettings::Rented(_))
+}
+
+/// A pool of machines has no size until one has joined.
+fn may_have_gpus(pool: &PoolSettings) -> bool {
+    pool.size.capacity.gpu_milli > 0 || !pool.has_size()
+}
+
+fn is_own_machine_with_gpus(pool: &PoolSettings) -> bool {
+    pool.size.name == THIS_MACHINE && pool.size.capacity.gpu_milli > 0
+}
+
+fn is_under_gpu_quota(state: &State, pool: &PoolSettings) -> bool {
+    let accounts = state.run_quota().list_accounts(state.moment());
+    accounts.iter().any(|account| account.key.scope.unit.is_gpus() && account.key.scope.covers(pool))
+}
+
+impl Upgraded<'_> {
+    fn has_command_with(&self, test: impl Fn(&StoredCommand) -> bool) -> bool {
+        matches!(self, Upgraded::Asset { commands, .. } if commands.iter().any(test))
+    }
+}
+
+impl StoredCommand {
+    /// Lists the job of the asset `key`, or its steps. Registered components are not opened.
+    fn list(state: &State, key: &AssetKey) -> Vec<StoredCommand> {
+        let latest = state.assets().find(key).and_then(|asset| asset.version(LATEST));
+        let definition: Option<Value> =
+            latest.and_then(|stored| serde_json::from_slice(&stored.definition).ok());
+        let job = ["/create_job", "/pinned/job", "/job"]
+            .iter()
+            .find_map(|place| definition.as_ref()?.pointer(place));
+
+        let mut found = Vec::new();
+        let mut open = Vec::from_iter(job.map(|job| (job, None)));
+        while let Some((job, inherited)) = open.pop() {
+            let compute =
+                job["compute"].as_str().or(job["settings"]["default_compute"].as_str()).or(inherited);
+            if let Some(steps) = job["jobs"].as_object().or(job["component"]["jobs"].as_object()) {
+                open.extend(steps.values().map(|step| (step, compute)));
+                continue;
+            }
+            let pool = state.workspace(&key.workspace).and_then(|workspace| match compute {
+                Some(compute) => state.find_pool(workspace, compute_name(compute)),
+                None => state.default_pool(workspace),
+            });
+            let is_beside_own_gpus = pool.is_some_and(|(_, pool)| is_own_machine_with_gpus(&pool.settings));
+
+            // A step's own keys go before those of its component or trial.
+            let parts = [&job["component"], &job["trial"], job].into_iter().filter_map(Value::as_object);
+            let keys = Value::Object(parts.cloned().flatten().collect());
+            found.push(StoredCommand { keys, is_beside_own_gpus });
+        }
+        found
+    }
+
+    fn gets_default_packages(&self) -> bool {
+        let is_spark = self.keys["type"].as_str().is_some_and(|kind| kind.eq_ignore_ascii_case("spark"));
+        (is_spark || PipelineDocument::is_automl(&self.keys)) && self.keys["environment"].is_null()
+    }
+
+    fn has_lost_gpus(&self) -> bool {
+        let resources = &self.keys["resources"];
+        self.is_beside_own_gpus && resources["gpus"].is_null() && resources["instance_type"].is_null()
+    }
+}
+
 /// Returns a finding for each changed default that affects anything in `state`.
 pub fn report_changed_defaults(state: &State, cluster: &ClusterSettings) -> Vec<ConditionView> {
     let subjects = list_upgraded(state, cluster);
@@ -118,14 +237,24 @@ fn list_upgraded<'a>(state: &'a State, cluster: &'a ClusterSettings) -> Vec<(Str
         {
             all.push((
                 describe("pool", &settings.workspace, &settings.name),
-                Upgraded::Pool { provider: Box::new(provider), cluster, slurm: state.pool_options(id).slurm },
+                Upgraded::Pool {
+                    settings,
+                    has_gpu_quota: is_under_gpu_quota(state, settings),
+                    provider: Box::new(provider),
+                    cluster,
+                    slurm: state.pool_options(id).slurm,
+                },
             ));
         }
     }
     for (key, asset) in state.assets().list_upgraded() {
         if let Some(record) = asset.labels().get(UPGRADED).and_then(|text| serde_json::from_str(text).ok()) {
             let job = UpgradedJob::of(state, key);
-            all.push((describe(key.kind.name, &key.workspace, &key.name), Upgraded::Asset { record, job }));
+            let commands = StoredCommand::list(state, key);
+            all.push((
+                describe(key.kind.name, &key.workspace, &key.name),
+                Upgraded::Asset { record, job, commands },
+            ));
         }
     }
     all
@@ -134,6 +263,8 @@ fn list_upgraded<'a>(state: &'a State, cluster: &'a ClusterSettings) -> Vec<(Str
 #[cfg(test)]
 mod tests {
     use super::*;
+    use serde_json::json;
+    use tidegate_scheduler::resources::{Resources, VmSize};
 
     #[test]
     fn a_pool_with_the_removed_level_of_slurms_defaults_is_named() {
@@ -142,5 +273,43 @@ mod tests {
         assert!(!is_set_up_for_slurm(&provider, &slurm));
         slurm.defaults = 1;
         assert!(is_set_up_for_slurm(&provider, &slurm));
+    }
+
+    #[test]
+    fn rules_for_gpus_affect_only_the_pools_that_may_have_some() {
+        let machines = ProviderSettings::Machines(Default::default());
+        for (name, vcpu, gpu_milli, expected) in [
+            ("cpus", 4, 0, (false, false)),
+            ("unknown", 0, 0, (true, false)),
+            ("gpus", 4, 2000, (true, false)),
+            (THIS_MACHINE, 4, 0, (false, false)),
+            (THIS_MACHINE, 4, 2000, (true, true)),
+        ] {
+            let capacity = Resources { vcpu, memory_mib: 0, gpu_milli };
+            let size =
+                VmSize { name: name.to_owned(), family: String::new(), capacity, hourly_price_micros: 0 };
+            let pool = PoolSettings::new("lab", size, 1);
+            assert_eq!(
+                (may_have_foreign_gpus(&pool, &machines), is_own_machine_with_gpus(&pool)),
+                expected,
+                "{name}"
+            );
+        }
+    }
+
+    #[test]
+    fn a_job_is_named_only_for_the_defaults_that_affect_it() {
+        for (keys, is_beside_own_gpus, expected) in [
+            (json!({"command": "x"}), false, None),
+            (json!({"command": "x"}), true, Some("defaults.held-gpus")),
+            (json!({"command": "x", "resources": {"gpus": 1}}), true, None),
+            (json!({"type": "automl"}), false, Some("defaults.default-environments")),
+            (json!({"type": "spark", "environment": "host"}), false, None),
+        ] {
+            let commands = vec![StoredCommand { keys: keys.clone(), is_beside_own_gpus }];
+            let asset = Upgraded::Asset { record: UpgradeRecord::default(), job: None, commands };
+            let found = CHANGED_DEFAULTS.iter().find(|default| (default.affects)(&asset));
+            assert_eq!(found.map(|default| default.kind), expected, "{keys}");
+        }
     }
 }

@@ -53,7 +53,7 @@ impl EnvironmentRef {
     ///
     /// A reference gives: the text as written, `name:version` or `name@label`, `name`. An inline definition gives: the
     /// image with and without its tag, each also without `docker.io/` and `library/`; its own name; `conda:NAME` with
-    /// the name in an inline conda file.
+    /// the name in an inline conda file. If it has packages, the image comes last, because that says nothing about them.
     pub fn lookup_keys(&self) -> Vec<String> {
         let mut keys = Vec::new();
         match self {
@@ -64,23 +64,40 @@ impl EnvironmentRef {
                 keys.push(name.to_owned());
             }
             EnvironmentRef::Inline(environment) => {
-                let InlineEnvironment { name, version, image, conda_file, .. } = environment.as_ref();
-                for image in image.iter().flat_map(|image| [image.as_str(), strip_tag(image)]) {
-                    let short = image.strip_prefix("docker.io/").unwrap_or(image);
-                    let short = short.strip_prefix("library/").unwrap_or(short);
-                    keys.extend([image.to_owned(), short.to_owned()]);
-                }
-                if let Some(name) = name {
-                    keys.extend(version.as_ref().map(|version| format!("{name}:{version}")));
-                    keys.push(name.clone());
-                }
-                keys.extend(
-                    conda_file.as_ref().and_then(CondaFile::name).map(|name| format!("conda:{name}")),
-                );
+                let (of_image, own) = (environment.list_image_keys(), environment.list_own_keys());
+                keys = if environment.has_packages() { [own, of_image] } else { [of_image, own] }.concat();
             }
         }
         let mut seen = std::collections::BTreeSet::new();
         keys.retain(|key| seen.insert(key.clone()));
+        keys
+    }
+}
+
+impl InlineEnvironment {
+    /// Returns `true` if the environment has a conda file or a project.
+    pub fn has_packages(&self) -> bool {
+        self.conda_file.is_some() || self.project.is_some()
+    }
+
+    /// Returns the [keys](EnvironmentRef::lookup_keys) that name the whole environment, and not only its image.
+    pub fn list_own_keys(&self) -> Vec<String> {
+        let mut keys = Vec::new();
+        if let Some(name) = &self.name {
+            keys.extend(self.version.as_ref().map(|version| format!("{name}:{version}")));
+            keys.push(name.clone());
+        }
+        keys.extend(self.conda_file.as_ref().and_then(CondaFile::name).map(|name| format!("conda:{name}")));
+        keys
+    }
+
+    fn list_image_keys(&self) -> Vec<String> {
+        let mut keys = Vec::new();
+        for image in self.image.iter().flat_map(|image| [image.as_str(), strip_tag(image)]) {
+            let short = image.strip_prefix("docker.io/").unwrap_or(image);
+            let short = short.strip_prefix("library/").unwrap_or(short);
+            keys.extend([image.to_owned(), short.to_owned()]);
+        }
         keys
     }
 }
