@@ -183,3 +183,26 @@ fn a_model_that_was_brought_home_is_evaluated_but_not_resumed_from_unless_includ
     assert_eq!(submit("--include out/model.pt -- sh train.sh c")?, "a c a c\n");
     Ok(())
 }
+
+#[test]
+fn a_link_in_an_output_keeps_its_target_across_attempts_or_fails_the_run() -> Result<()> {
+    let cluster = start(&[("README", "a project\n")])?;
+    let submit = |name: &str, directory: &str, output: &str| {
+        let command = format!(
+            "test -e position || {{ echo best > {directory}/model; ln -s {directory}/model {output}; touch position; exit 1; }}"
+        );
+        let job = serde_json::json!({"command": command, "outputs": {"o": {}}, "tidegate": {"retries": 1}});
+        cluster.tidegate(["submit", &cluster.job(&job.to_string())?, "--name", name, "--wait"])
+    };
+
+    submit("kept", "$PWD", "${{outputs.o}}")?.succeeded()?;
+    let download = "tidegate download kept --all --out ../kept >&2; cat ../kept/named/o/model";
+    assert_eq!(run_stdout(&cluster, download)?, "best\n");
+
+    for (name, output) in [("named", "${{outputs.o}}"), ("default", "outputs")] {
+        submit(name, "$TMPDIR", output)?;
+        assert_eq!(cluster.state(name)?, "Failed");
+        assert_contains(&cluster.run(name)?.to_string(), &["$TMPDIR of an earlier attempt"]);
+    }
+    Ok(())
+}

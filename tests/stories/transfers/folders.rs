@@ -5,7 +5,7 @@ use std::{fs, os::unix::fs::symlink, path::Path, process::Command};
 use anyhow::{Result, ensure};
 use tidegate_tests::{CommandResult, TestCluster, has_programs, wait};
 
-use super::{DataLab, input, output, wait_until_unmounted};
+use super::{DataLab, gate, input, output, wait_until_unmounted};
 
 pub(super) fn lab(config: &str) -> Result<DataLab> {
     let lab = DataLab::up(TestCluster::options(), config)?;
@@ -192,5 +192,51 @@ fn pools_and_jobs_can_define_mounts_and_cleanup_never_deletes_inside_them() -> R
     CommandResult::run(Command::new("umount").arg(&point))?.succeeded()?;
     cleaned?;
     assert_eq!(fs::read_to_string(kept)?, "kept");
+    Ok(())
+}
+
+#[test]
+fn a_run_resumes_only_if_its_uploaded_output_has_lost_no_file() -> Result<()> {
+    let lab = lab("")?;
+    lab.cluster.apply(
+        "{type: amlcompute, name: spot, size: Standard_D2s_v3, tier: low_priority, max_instances: 1}",
+    )?;
+    let start = |name: &str, first: &str| -> Result<()> {
+        let command = format!(
+            "test -e position || {{ {first}; echo 1 > position; {}; exit 1; }}; touch <out>/second",
+            gate(name)
+        );
+        let more = output("share/paths/${{name}}", "mode: upload") + "compute: spot\ntidegate: {retries: 1}";
+        lab.submit(name, &command, &more)?;
+        let early = lab.home.path().join(format!("early-{name}"));
+        wait::until("the first snapshot", || {
+            lab.cluster.tidegate(["download", name, "--out", &early.display().to_string()])?;
+            Ok(early.join("position").exists().then_some(()))
+        })
+    };
+    let lose_node = || {
+        let drill = "drill evict --pool spot --rate 1000%/s --max-time 20s --at-most 1 --notice 0s";
+        lab.cluster.tidegate(drill.split(' '))?.succeeded()
+    };
+    let find = |name: &str| {
+        ["first", "second"].map(|file| lab.home.path().join("allowed").join(name).join(file).exists())
+    };
+
+    start("failed", "touch <out>/first")?;
+    lab.home.write("failed", "")?;
+    lab.expect("failed", "Completed", &[])?;
+    assert_eq!(find("failed"), [true, true]);
+
+    start("empty", "true")?;
+    lose_node()?;
+    lab.expect("empty", "Completed", &[])?;
+
+    start("lost", "touch <out>/first")?;
+    lose_node()?;
+    lab.expect("lost", "Failed", &["output `out` were not uploaded", "--checkpoint none"])?;
+    lab.home.write("lost", "")?;
+    lab.cluster.tidegate(["run", "retry", "lost", "--checkpoint", "none"])?.succeeded()?;
+    lab.expect("lost", "Completed", &[])?;
+    assert_eq!(find("lost"), [true, true]);
     Ok(())
 }

@@ -20,7 +20,9 @@ mod stamps;
 mod unsent;
 
 pub(crate) use cache::discard_downloads;
-pub(crate) use client::{UNSENT, ensure_rclone, finish, is_staged, may_have_data, release, stage, watch};
+pub(crate) use client::{
+    OutputUploads, UNSENT, ensure_rclone, finish, is_staged, may_have_data, release, stage, watch,
+};
 pub(crate) use files::{MOUNTS, TransferStatus, output_key};
 pub use process::run_transfers;
 pub(crate) use unsent::UnsentOutput;

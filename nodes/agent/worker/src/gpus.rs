@@ -130,17 +130,11 @@ impl NodeGpus {
         offered: usize,
         machine: Option<&MachineGpus>,
         limits: GpuLimits,
-    ) -> NodeGpus {
+    ) -> io::Result<NodeGpus> {
         let present = machine.map_or_else(|| gpu_devices(Path::new("/")) as usize, |machine| machine.count);
         let kind = limits.accelerator.as_ref().map_or("gpus", |accelerator| &accelerator.kind);
         let register = PathBuf::from(format!("/var/tmp/tidegate-{}-{kind}", geteuid().as_raw()));
-        let numbers = match offered.min(present) {
-            0 => Vec::new(),
-            wanted => claim_in(&register, folder, wanted, present).unwrap_or_else(|error| {
-                tracing::warn!(%error, register = %register.display(), "cannot claim GPUs: other nodes may use the same");
-                Vec::new()
-            }),
-        };
+        let numbers = choose_numbers(&register, folder, offered.min(present), present)?;
         let gpus = NodeGpus {
             offered,
             present,
@@ -154,7 +148,7 @@ impl NodeGpus {
         if let Some(warning) = gpus.warning() {
             tracing::warn!("{warning}");
         }
-        gpus
+        Ok(gpus)
     }
 
     /// Returns the environment variables that show a run `devices`, and no other GPU. `of_job` looks up the job's own
@@ -191,6 +185,22 @@ impl NodeGpus {
         (offered > present).then(|| {
             format!("the node offers {offered} GPUs according to its VM size, but its machine has {present}")
         })
+    }
+}
+
+/// Returns the machine's numbers for `wanted` of its GPUs. Only a node that takes none or all can do without the register.
+fn choose_numbers(register: &Path, folder: &Path, wanted: usize, present: usize) -> io::Result<Vec<usize>> {
+    if wanted == 0 {
+        return Ok(Vec::new());
+    }
+    match claim_in(register, folder, wanted, present) {
+        Ok(numbers) => Ok(numbers),
+        Err(_) if wanted == present => Ok((0..present).collect()),
+        Err(error) => {
+            let text =
+                format!("{}: {error}; delete that file, or let this user write there", register.display());
+            Err(io::Error::new(error.kind(), text))
+        }
     }
 }
 
@@ -268,6 +278,14 @@ mod tests {
         assert_eq!((claim("c", 1), claim("d", 1)), (vec![3], vec![0]));
         fs::remove_dir(node("b 1")).unwrap();
         assert_eq!(claim("e", 2), [1, 2]);
+    }
+
+    #[test]
+    fn a_node_takes_no_part_of_a_machines_gpus_without_the_register() {
+        let temp = tempfile::tempdir().unwrap();
+        let choose = |wanted| choose_numbers(&temp.path().join("missing/register"), temp.path(), wanted, 2);
+        assert!(choose(1).unwrap_err().to_string().contains("missing/register"));
+        assert_eq!((choose(0).unwrap(), choose(2).unwrap()), (vec![], vec![0, 1]));
     }
 
     #[test]

@@ -165,7 +165,7 @@ async fn run_agent(
     let keeper = keeper_location(&config, &program, &node);
     let remote = LeaderClient::new(link, &config);
     let is_vm = vm.is_some();
-    let preparer = Arc::new(preparer(config, node, remote, api, is_vm));
+    let preparer = Arc::new(preparer(config, node, remote, api, is_vm)?);
     let (exit, exited) = oneshot::channel();
     let agent = AgentActor::create(|ctx| {
         use actix::AsyncContext;
@@ -244,15 +244,16 @@ fn preparer(
     remote: LeaderClient,
     api: Arc<RunApi>,
     is_vm: bool,
-) -> Preparer {
+) -> Result<Preparer, WorkerError> {
     let environments = config.environments_folder.clone().unwrap_or_else(|| node.environments());
     let cache = config.cache.clone().unwrap_or_else(|| node.cache());
     let leaves = CACHE_LEAVES_BYTES + (config.keep_free_mib << 20);
     // Round a fractional GPU up to a whole one.
     let offered = config.capacity.gpu_milli.div_ceil(1000) as usize;
     let gpus =
-        NodeGpus::claim(node.root(), offered, config.machine_gpus.as_ref(), GpuLimits::from_config(&config));
-    Preparer {
+        NodeGpus::claim(node.root(), offered, config.machine_gpus.as_ref(), GpuLimits::from_config(&config))
+            .map_err(WorkerError::doing("keep its GPUs apart from those of other nodes"))?;
+    Ok(Preparer {
         base: NodeVariables::read(config.node, config.resolve_passed_variables(), &node.programs(), gpus),
         tenants: Arc::new(Tenants::new(&config, &node, &environments, is_vm)),
         environments: NodeEnvironments::new(&config, environments),
@@ -269,7 +270,7 @@ fn preparer(
         is_root: rustix::process::geteuid().is_root(),
         config,
         node,
-    }
+    })
 }
 
 fn find_own_program(config: &WorkerConfig) -> Result<PathBuf, WorkerError> {

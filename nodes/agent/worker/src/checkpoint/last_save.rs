@@ -78,12 +78,26 @@ impl CheckpointSaver {
         if !is_ahead && self.is_needed(&snapshot.stamps) && (has_succeeded || is_declared || has_news) {
             let pending = self.classify(snapshot, status, self.checked, CommandState::Ended(ending));
             self.warn_of_cut_save(&pending);
-            self.make_save(pending, Some(&ending.end))
-        } else if needs_closing_record(&self.attempt.assignment, &ending.end) && !self.ledger.is_shared {
-            self.seal_unchanged(NewSave::new(snapshot, self.ledger.clone()))
+            let new = self.make_save(pending, Some(&ending.end))?;
+            if new.is_some() || self.ledger.record.unsent_output.is_none() {
+                return Ok(new);
+            }
+            let empty = self.folder.act_as_owner().and_then(|_acting| Snapshot::new(self.folder.linked()))?;
+            return self.close_record(empty);
+        }
+        let is_closed = needs_closing_record(&self.attempt.assignment, &ending.end) && !self.ledger.is_shared;
+        if is_closed || self.ledger.record.unsent_output.is_some() {
+            self.close_record(snapshot)
         } else {
             Ok(None)
         }
+    }
+
+    /// Makes a record without a new save, which says that the command has ended and whether its outputs have arrived.
+    fn close_record(&self, snapshot: Snapshot) -> Result<Option<NewSave>, CheckpointError> {
+        let mut new = NewSave::new(snapshot, self.ledger.clone());
+        new.ledger.record.unsent_output = self.uploads.find_unsent()?;
+        self.seal_unchanged(new)
     }
 
     /// Returns `true` if the files with `stamps` are of use to a later attempt, or replace a stored record.

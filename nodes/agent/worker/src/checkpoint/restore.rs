@@ -10,7 +10,7 @@ use std::{collections::BTreeMap, io, path::PathBuf};
 use futures_util::future::try_join_all;
 use tidegate_os::locked;
 use tidegate_remote::RemoteFault;
-use tidegate_spec::{OutputMode, RemoteStore, RestartMode};
+use tidegate_spec::{RemoteStore, RestartMode};
 use tidegate_store::{
     BlobStore, Digest, FolderTree, MAX_TREE_BYTES, StoreError,
     checkpoint::{
@@ -53,6 +53,8 @@ pub(crate) struct FetchedCheckpoint {
     search: SaveSearch,
     /// The path in the snapshot of the save that the command is told to resume from.
     resumed_save: Option<String>,
+    /// The name of an output that has lost files which the checkpoint counts as written.
+    lost_output: Option<String>,
     notes: Vec<Note>,
 }
 
@@ -96,6 +98,7 @@ impl FetchedCheckpoint {
         fetched.prepare_search(job)?;
         let chosen = fetched.choose(preparer, job, assignment).await;
         chosen.map_err(|error| classify_fetch_error(assignment, &error))?;
+        fetched.check_outputs(&assignment.run)?;
         if let Err(error) = fetched.fetch_contents(preparer, assignment).await {
             fetched.fall_back(preparer, assignment, &error).await?;
             fetched.find_resumed_save(job);
@@ -229,7 +232,7 @@ impl FetchedCheckpoint {
             self.notes.push(Note::incomplete(text));
         }
         if !found.checkpoints.is_empty() {
-            self.warn_of_remote_outputs(job);
+            self.lost_output = find_unsent_output(&records);
         } else if let Some(given) = fork::find_source(preparer, job, assignment, &mut self.notes).await? {
             self.is_repetition = fork::is_repetition(preparer, job, assignment).await?;
             // A clean start of a repetition is one without the other run's files too.
@@ -259,17 +262,20 @@ impl FetchedCheckpoint {
         }
     }
 
-    /// Notes that the outputs which are uploaded to datastores are not restored.
-    fn warn_of_remote_outputs(&mut self, job: &JobPlan) {
-        let is_uploaded = |name: &String| {
-            job.spec.outputs.get(name).is_some_and(|output| output.mode == Some(OutputMode::Upload))
+    /// Refuses to resume if the run would then complete without some of its files. Starting over is left to the user,
+    /// because that discards the checkpoint.
+    fn check_outputs(&self, run: &str) -> Result<(), End> {
+        let Some(name) = &self.lost_output else { return Ok(()) };
+        let again = match self.shared {
+            Some(_) => "submit it again to start from the beginning".to_owned(),
+            None => format!("`tidegate run retry {run} --checkpoint none` starts from the beginning"),
         };
-        for output in job.outputs.iter().filter(|output| output.is_remote && is_uploaded(&output.name)) {
-            self.notes.push(Note::detail(format!(
-                "output `{}` starts empty, and lacks what a lost node has not uploaded; `mode: rw_mount` avoids that",
-                output.name
-            )));
-        }
+        let reason = format!(
+            "the run cannot resume, because files of its output `{name}` were not uploaded before an attempt ended; {again}, \
+             and `tidegate continue {run}` goes on without those files. A directory with `mode: rw_mount`, on nodes that can \
+             mount, is uploaded while the command runs"
+        );
+        Err(End::CannotStart { reason })
     }
 
     /// Takes over what the last attempts have found out about the program.
@@ -350,6 +356,12 @@ impl FetchedCheckpoint {
         }
         Ok(())
     }
+}
+
+/// Returns the name of an output that an instance of the last attempt has not uploaded.
+fn find_unsent_output(records: &BTreeMap<u32, CheckpointRecord>) -> Option<String> {
+    let last = records.values().map(|record| record.attempt).max()?;
+    records.values().filter(|record| record.attempt == last).find_map(|record| record.unsent_output.clone())
 }
 
 /// Leaves only the checkpoint directory and the named outputs in the saves.

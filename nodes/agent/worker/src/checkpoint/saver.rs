@@ -30,6 +30,7 @@ use super::{
 };
 use crate::{
     attempts::{AttemptRecord, LinkId},
+    data::OutputUploads,
     environments::PreparationLog,
     folder::AttemptFolder,
     link::{FinalDigests, LeaderClient},
@@ -56,6 +57,7 @@ pub(super) struct CheckpointSaver {
     pub(super) folder: AttemptFolder,
     pub(super) attempt: AttemptRecord,
     pub(super) remote: LeaderClient,
+    pub(super) uploads: OutputUploads,
     /// The link of the leader that is known to have all contents of the record.
     pub(super) confirmed_by: Option<LinkId>,
     pub(super) final_digests: FinalDigests,
@@ -118,6 +120,7 @@ impl CheckpointSaver {
             excess: None,
             last_stamps: None,
             remote: preparer.remote.clone(),
+            uploads: OutputUploads::of(preparer, attempt.assignment.fence),
             // What an earlier agent has stored, it may have stored with another leader.
             confirmed_by: if ledger.content.is_none() { preparer.remote.find_leader() } else { None },
             final_digests: shared.final_digests.clone(),
@@ -312,6 +315,7 @@ impl CheckpointSaver {
         let record = &mut new.ledger.record;
         record.startup_millis = self.startup_millis.get().copied().or(record.startup_millis);
         record.stopped_at = self.find_stop_time(end);
+        record.unsent_output = self.uploads.find_unsent()?;
         record.add(save);
         while let Err(error) = new.ledger.seal(&self.attempt.assignment, &mut new.contents) {
             if !new.ledger.record.forget_oldest_snapshot() {

@@ -53,6 +53,33 @@ fn transfer_folder(preparer: &Preparer, fence: Fence) -> TransferFolder {
     TransferFolder(preparer.environments.folder().join(format!("transfers/{node}-{}", fence.0)))
 }
 
+/// The outputs of an attempt that stay on the node until its command has ended.
+#[derive(Debug)]
+pub(crate) struct OutputUploads(TransferFolder);
+
+impl OutputUploads {
+    pub(crate) fn of(preparer: &Preparer, fence: Fence) -> Self {
+        Self(transfer_folder(preparer, fence))
+    }
+
+    /// Returns the name of an output that has files and has not been uploaded. Call this as the agent. It blocks.
+    pub(crate) fn find_unsent(&self) -> io::Result<Option<String>> {
+        let Self(folder) = self;
+        if !folder.orders().exists() {
+            return Ok(None);
+        }
+        let arrived = folder.read_status()?.arrived;
+        let has_files = |item: &TransferItem| match fs::read_dir(folder.place(item)) {
+            Ok(mut entries) => entries.next().is_some(),
+            // A mounted output has no such directory.
+            Err(error) => error.kind() != io::ErrorKind::NotFound,
+        };
+        let is_unsent =
+            |item: &TransferItem| item.is_written && !arrived.contains(&item.key()) && has_files(item);
+        Ok(folder.plan()?.items.into_iter().find(is_unsent).map(|item| item.name))
+    }
+}
+
 /// Stages an attempt's data, and waits until the inputs are there, the mounts work and the outputs can be written. The
 /// staging continues if the future is dropped.
 pub(crate) async fn stage(

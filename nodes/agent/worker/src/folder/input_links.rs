@@ -25,6 +25,8 @@ const CHUNK_BYTES: u64 = 4 << 20;
 const PARTIAL: &str = ".tidegate-linked";
 /// The directories of an attempt in which its command writes.
 const WRITTEN: [&str; 4] = ["wd", "tmp", "checkpoint", "named"];
+/// How the short paths of `TMPDIR` begin.
+const TEMPORARY_LINKS: [&str; 2] = ["/tmp/tg-", "/var/tmp/tg-"];
 /// The maximum number of consecutive links that are followed through the path that the checkpoint directory had.
 const MAX_HOPS: usize = 8;
 
@@ -136,7 +138,13 @@ impl InputCopy<'_> {
     fn replace(&mut self, same_output: &[PathBuf]) -> io::Result<()> {
         let link = self.link;
         let leaves = |input: &LinkedInput| !same_output.iter().any(|output| input.real.starts_with(output));
-        let (Some(input), Some(directory)) = (self.open(link)?.filter(leaves), link.parent()) else {
+        let input = self.open(link)?;
+        if input.is_none() && self.leads_to_earlier_temporary() {
+            return Err(io::Error::other(
+                "it was in the $TMPDIR of an earlier attempt; write it into the working directory instead",
+            ));
+        }
+        let (Some(input), Some(directory)) = (input.filter(leaves), link.parent()) else {
             return Ok(());
         };
         // Make the directory writable, because `cp -rs` copies the mode of a read-only directory.
@@ -151,6 +159,18 @@ impl InputCopy<'_> {
             fs::remove_file(link)?;
         }
         fs::rename(partial, link)
+    }
+
+    /// Returns `true` if the link was restored from a snapshot, which does not have the `TMPDIR` that it leads into.
+    fn leads_to_earlier_temporary(&self) -> bool {
+        let Ok(target) = fs::read_link(self.link) else { return false };
+        let is_temporary = |above: &&Path| {
+            above.ends_with("tmp")
+                && TEMPORARY_LINKS.iter().any(|start| above.to_string_lossy().starts_with(start))
+        };
+        let is_own =
+            |temporary: &Path| self.mounts.resolve(temporary).is_ok_and(|real| real.starts_with(self.files));
+        target.ancestors().filter(is_temporary).last().is_some_and(|temporary| !is_own(temporary))
     }
 
     /// Follows the links that name the checkpoint directory by a path which it no longer has.

@@ -98,6 +98,10 @@ pub struct CheckpointRecord {
     /// Whether the program has asked for its next attempt, and so expects to find its files.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub has_requeued_itself: bool,
+    /// The name of an output whose files were only on the node, because they are uploaded after the command. A program that
+    /// resumed from these saves would not write them again.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub unsent_output: Option<String>,
 }
 
 impl CheckpointRecord {

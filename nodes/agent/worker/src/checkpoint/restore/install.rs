@@ -13,7 +13,7 @@ use std::{
 use tidegate_os::{closed_folders::remove_folder, locked, unix_user::UnixAccount};
 use tidegate_store::{
     BlobStore, CodeFiles, Digest, FileMode, FolderTree, TreeEntry, TreeError, TreeKind,
-    checkpoint::{CheckpointSave, FileUse, OTHER_RUN, SaveWatch, SavedRole, WORKING_COPY},
+    checkpoint::{CheckpointSave, FileUse, OTHER_RUN, OUTPUTS, SaveWatch, SavedRole, WORKING_COPY},
     find_credentials,
 };
 use tidegate_types::{message::Assignment, time::WallMicros};
@@ -209,7 +209,7 @@ impl FetchedCheckpoint {
             };
             complete().map_err(in_folder)?;
         }
-        restore_outside_links(save, folder).map_err(in_folder)
+        restore_outside_links(save, outputs, folder).map_err(in_folder)
     }
 
     /// Moves a downloaded file into place, so that it takes disk space only once. Further files with the same content are
@@ -310,19 +310,26 @@ fn close_credentials(tree: &FolderTree, place: &Path) -> io::Result<()> {
     Ok(())
 }
 
-/// Makes the links of the working directory that lead out of it, as to a data set. No tree can have them.
-fn restore_outside_links(save: &CheckpointSave, folder: &AttemptFolder) -> io::Result<()> {
-    let work = folder.work();
+/// Makes the links of the working directory and of named outputs that lead out of them, as to a data set. No tree can have them.
+fn restore_outside_links(
+    save: &CheckpointSave,
+    outputs: &[String],
+    folder: &AttemptFolder,
+) -> io::Result<()> {
     for entry in &save.entries {
-        let (Some(path), TreeKind::Symlink { target }) = (entry.path.strip_prefix(WORKING_COPY), &entry.kind)
-        else {
-            continue;
+        let TreeKind::Symlink { target } = &entry.kind else { continue };
+        let (root, path) = match entry.path.splitn(3, '/').collect::<Vec<_>>()[..] {
+            [OUTPUTS, name, path] if outputs.iter().any(|output| output == name) => {
+                (folder.output(name), path)
+            }
+            _ if let Some(path) = entry.path.strip_prefix(WORKING_COPY) => (folder.work(), path),
+            _ => continue,
         };
         let target =
             target.strip_prefix(ATTEMPT_FILES).map_or(target.into(), |inside| folder.files().join(inside));
-        if is_reachable(&work, path) && !fs::read_link(work.join(path)).is_ok_and(|found| found == target) {
-            remove_beneath(&work, path)?;
-            symlink(target, work.join(path))?;
+        if is_reachable(&root, path) && !fs::read_link(root.join(path)).is_ok_and(|found| found == target) {
+            remove_beneath(&root, path)?;
+            symlink(target, root.join(path))?;
         }
     }
     Ok(())
