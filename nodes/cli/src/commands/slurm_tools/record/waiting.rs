@@ -17,7 +17,7 @@ const REASONS: [(&str, &str); 6] = [
         "AssociationResourceLimit",
     ),
     ("booked", "ReqNodeNotAvail, May be reserved for other job"),
-    ("labels machines named_machines nodes_drained outdated_agents pool_drained", "ReqNodeNotAvail"),
+    ("labels machines nodes_drained outdated_agents pool_drained", "ReqNodeNotAvail"),
     ("queue share personal_share", "Priority"),
 ];
 
@@ -53,8 +53,6 @@ impl SlurmJob {
             Ok(self
                 .fetch_reasons()?
                 .iter()
-                // It is no outage that a partition or a list of nodes has only some of the machines.
-                .filter(|one| one.details["leaves_none"] != false)
                 .filter_map(|one| one.details["reason"].as_str())
                 .map(str::to_owned)
                 .collect())
@@ -62,7 +60,12 @@ impl SlurmJob {
         let mut known =
             REASONS.iter().flat_map(|(kinds, name)| kinds.split(' ').map(move |kind| (kind, *name)));
         let Some((kind, name)) = known.find(|(kind, _)| kinds.iter().any(|own| own == kind)) else {
-            return Ok(if kinds.is_empty() { "None" } else { "Resources" });
+            return Ok(match kinds.as_slice() {
+                [] => "None",
+                // Beside another reason, this one only says which machines the job's partition or list has.
+                [only] if only == "named_machines" => "ReqNodeNotAvail",
+                _ => "Resources",
+            });
         };
         if kind != "booked" && kind != "run_quota" {
             return Ok(name);
