@@ -88,14 +88,30 @@ fn scripts_and_jobs_run_on_the_machines_that_their_constraints_select() -> Resul
 
     run("node drain old")?.succeeded()?;
     let job = run("sbatch --parsable --nodes=2 job.sbatch")?.succeeded()?.stdout.trim().to_owned();
-    let shrunk = run("sbatch --parsable --nodes=2 job.sbatch")?.succeeded()?.stdout.trim().to_owned();
-    run(&format!("as-slurm -- scontrol update JobId={shrunk} NumNodes=1"))?.succeeded()?;
-    run(&format!("run wait {shrunk}"))?.succeeded()?;
-    assert_eq!(cluster.tidegate(["logs", &shrunk])?.stdout.trim(), new);
+    let resize = |nodes: u32| run(&format!("as-slurm -- scontrol update JobId={job} NumNodes={nodes}"));
+    resize(3)?.succeeded()?;
+    assert_eq!(run(&format!("as-slurm -- squeue -h -j {job} -o %D"))?.stdout, "3\n");
+    assert!(resize(1)?.stderr.contains("keeps at least 2"));
+    resize(2)?.succeeded()?;
+    // A later job gets the one machine, on which the first would already be if its nodes could share it.
+    run("sbatch --wait job.sbatch")?.succeeded()?;
     assert_eq!(cluster.state(&job)?, "Queued");
     run("node resume old")?.succeeded()?;
     run(&format!("run wait {job}"))?.succeeded()?;
     assert_eq!(cluster.tidegate(["logs", &job])?.stdout.trim(), both);
+    Ok(())
+}
+
+#[test]
+fn a_job_whose_machine_is_merely_busy_waits_for_resources() -> Result<()> {
+    let cluster = TestCluster::up()?;
+    let _machine = FolderMachine::join(&cluster, "m1", (2, 0), &[])?;
+    cluster
+        .home()
+        .write("project/job.sh", "#!/bin/sh\n#SBATCH -p lab -w m1 -c 2\necho > ../begun; sleep 600\n")?;
+    let lines = "mkfifo ../begun; exec 3<>../begun; tidegate sbatch -Q job.sh; read -u 3
+        tidegate sbatch -Q job.sh; tidegate as-slurm -- squeue -h -t PD -o %r";
+    assert_eq!(crate::cli_usability::sh(&cluster, lines)?.succeeded()?.stdout, "Resources\n");
     Ok(())
 }
 

@@ -42,8 +42,8 @@ pub struct RunChange {
     /// The partitions of a queued run, or an empty list for the default of its pool.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub partitions: Option<Vec<String>>,
-    /// The number of nodes of a Slurm script that has several, and has never started. Each node keeps its tasks and
-    /// resources, so the script must not give totals such as `--ntasks`.
+    /// The number of nodes, at least 2, of a Slurm script that has several and has never started. Each node keeps its
+    /// tasks and resources, so the script must not give totals such as `--ntasks`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub instance_count: Option<u32>,
     /// The earliest start of a queued run.

@@ -87,7 +87,7 @@ fn add_change(job: &SlurmJob, change: &mut RunChange, key: &str, value: &str) ->
         }
         "numnodes" => {
             let option = SlurmOption { name: "nodes", value: value.to_owned() };
-            change.instance_count = Some(option.count().map_err(|_| invalid("give a number from 1"))?)
+            change.instance_count = Some(option.count().map_err(|_| invalid("give a number from 2"))?)
         }
         "starttime" | "eligibletime" => {
             change.begin = Some(Timestamp(resolve_slurm_begin(value).map_err(refuse)?))

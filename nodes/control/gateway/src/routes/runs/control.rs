@@ -91,7 +91,12 @@ pub(crate) async fn set(
             "run {run} runs no command itself, so only its priority and team can change; change the run of one of its steps or trials"
         )));
     }
-    if change.instance_count.is_some() {
+    if let Some(count) = change.instance_count {
+        // The planner places a run of one node as no gang, and the run would wait for ever.
+        if count < 2 {
+            let detail = "a job of several nodes keeps at least 2; for one node, submit it again";
+            return Err(bad_request(detail).at("instance_count"));
+        }
         check_amounts_per_node(&app, &workspace, &run).await?;
     }
     if change.timeout.is_some()
