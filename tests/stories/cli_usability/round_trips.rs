@@ -136,7 +136,7 @@ fn a_script_that_gets_no_job_number_is_not_submitted() -> Result<()> {
     let proxied = ProxiedCluster::start()?;
     proxied.proxy.state.hides_route.store(true, Ordering::SeqCst);
     proxied.proxy.state.hides_job_numbers.store(true, Ordering::SeqCst);
-    proxied.run("tidegate sbatch --hold --array 1-3 job.sh")?.ended_with(3)?;
+    proxied.run("tidegate sbatch --hold --array 1-3 job.sh")?.ended_with(1)?;
     assert_eq!(proxied.cluster.json(["status"])?["open_runs"], 0);
     Ok(())
 }
