@@ -137,6 +137,15 @@ mod tests {
     }
 
     #[test]
+    fn conda_variables_keep_their_text() {
+        let conda = "{dependencies: [python], variables: {A: 3.10, B: NO}}";
+        for text in [conda.to_owned(), format!("conda_file: {conda}")] {
+            let found = load_environment(&[("c.yml", &text)]).unwrap();
+            assert_eq!(found["conda_file"]["variables"], json!({"A": "3.10", "B": "NO"}));
+        }
+    }
+
+    #[test]
     fn conda_file_includes_the_requirements_files_it_references() {
         let conda = "name: sk\nchannels: [conda-forge]\ndependencies:\n  - python=3.10\n  - pip:\n    - -r requirements.txt\n    \
                      - rich\n";

@@ -31,6 +31,8 @@ pub(super) fn keep_text<'a>(node: &'a mut YamlNode, path: &mut Vec<&'a str>, sou
 fn reaches_command(path: &[&str]) -> bool {
     match path {
         [.., "inputs" | "environment_variables", _] | [.., "inputs", _, "value" | "default"] => true,
+        // A conda file stands alone, or is part of an environment.
+        ["variables", _] | [.., "conda_file", "variables", _] => true,
         // An `enum` is compared with the text of the input's value.
         [.., "inputs", _, "enum", "[]"] | [.., "tidegate", "array", "[]"] => true,
         [.., "values", "[]"] => path.contains(&"search_space"),
