@@ -52,6 +52,15 @@ fn runs_see_only_the_servers_gpus_and_indices_refer_to_their_allocation() -> Res
     ensure!(refused.stderr.contains("names GPU 1, which the run would not see"), "{refused}");
     let typed = submit(&cluster, "CUDA_VISIBLE_DEVICES=0 true", "resources: {gpus: 1}")?.succeeded()?;
     ensure!(typed.stderr.contains("the command sets CUDA_VISIBLE_DEVICES"), "{typed}");
+    let without = |value: &str| {
+        let more =
+            format!("resources: {{gpus: 0}}\nenvironment_variables: {{CUDA_VISIBLE_DEVICES: '{value}'}}");
+        submit(&cluster, "CUDA_VISIBLE_DEVICES=0 true", &more)
+    };
+    let refused = without("0")?.ended_with(3)?;
+    ensure!(refused.stderr.contains("names GPU 0, which the run would not see"), "{refused}");
+    let typed = without("-1")?.succeeded()?;
+    ensure!(typed.stderr.contains("the command sets CUDA_VISIBLE_DEVICES"), "{typed}");
 
     let share = "resources: {cpus: 1, gpus: 2, memory: 200Mi}\ndistribution: {type: ray, head_node_additional_args: --own}";
     submit(&cluster, "echo", share)?.succeeded()?;

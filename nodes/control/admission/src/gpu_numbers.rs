@@ -8,11 +8,11 @@ use tidegate_wire::usage::LONE_TRAINING;
 
 const VARIABLE: &str = "CUDA_VISIBLE_DEVICES";
 
-/// Returns the most GPUs that a run sees, or `None` if that is the number of its node's, or if it sees none.
+/// Returns the most GPUs that a run sees, or `None` if that is the number of its node's, or if the job names none.
 fn count_visible_gpus(job: &CommandJob, submit: &Submit) -> Option<u32> {
     let requested = job.resources.as_ref().and_then(|resources| resources.gpus);
     let optional = submit.settings.has_optional_gpu.then_some(1);
-    requested.map(|gpus| gpus.milli().div_ceil(1000)).or(optional).filter(|gpus| *gpus > 0)
+    requested.map(|gpus| gpus.milli().div_ceil(1000)).or(optional)
 }
 
 /// Describes the fault if the job's `CUDA_VISIBLE_DEVICES` names a GPU beyond those of the run.
