@@ -26,6 +26,10 @@ fn repeating_a_download_completes_it_and_overwrites_nothing() -> Result<()> {
     let refused = download()?.ended_with(2)?;
     assert!(refused.stderr.contains("one/outputs/note exists already"), "{refused}");
     assert!(!at("model").exists() && fs::read_to_string(at("note"))? == "mine");
+
+    assert!(refused.stderr.contains("add `--out one --update`"), "{refused}");
+    cluster.tidegate(["run", "download", "one", "--out", "one", "--update"])?.succeeded()?;
+    assert!(at("model").exists() && fs::read_to_string(at("note"))? != "mine");
     Ok(())
 }
 

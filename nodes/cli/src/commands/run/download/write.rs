@@ -19,6 +19,7 @@ use std::path::{Path, PathBuf};
 use tidegate_api::{OutputView, RunDetails};
 use tidegate_client::{Client, SharedServerBlobs};
 use tidegate_store::{FolderTree, MaterializeError, MissingEntries, TreeKind};
+use tidegate_types::action::quoted_path;
 
 /// The changes to existing local files, other than their replacement.
 #[derive(Default)]
@@ -54,7 +55,7 @@ impl RunDownloadArgs {
         }
 
         // Check all outputs before any file is written.
-        let missing = self.compare(&plan.outputs, &trees)?;
+        let missing = self.compare(&plan.outputs, &trees, folder)?;
         for (output, missing) in plan.outputs.iter_mut().zip(&missing) {
             output.replaced = missing.list_replaced();
         }
@@ -105,7 +106,13 @@ impl RunDownloadArgs {
         &self,
         found: &[DownloadOutput],
         trees: &'a [OutputFiles],
+        folder: &Path,
     ) -> anyhow::Result<Vec<MissingEntries<'a>>> {
+        // Without `--out`, an update would write into the current directory, and leave `folder` as it is.
+        let update = match self.path {
+            Some(_) => "--update".to_owned(),
+            None => format!("--out {} --update", quoted_path(folder)),
+        };
         let missing = found.iter().zip(trees).map(|(found, files)| {
             MissingEntries::compare(&files.tree, &found.place, self.update || self.refresh)
         });
@@ -113,10 +120,12 @@ impl RunDownloadArgs {
             MaterializeError::Exists(path)
                 if self.checkpoint && !self.all && !self.workdir && !self.update && path.is_file() =>
             {
-                anyhow::anyhow!("{error}, or add `--refresh` to replace it without a copy, or `--out DIR --update` to keep one")
+                anyhow::anyhow!(
+                    "{error}, or add `--refresh` to replace it without a copy, or `{update}` to keep one"
+                )
             }
             MaterializeError::Exists(path) if !self.update && path.is_file() => {
-                anyhow::anyhow!("{error}, or add `--update` to replace it")
+                anyhow::anyhow!("{error}, or add `{update}` to replace it")
             }
             _ => anyhow::Error::from(error),
         })
