@@ -270,6 +270,9 @@ fn what_cannot_be_given_is_refused() -> Result<()> {
     for (start, reason) in [
         ("SBATCH_GPUS=64 tidegate sbatch", "GPU"),
         ("tidegate sbatch -C a100", "Invalid feature"),
+        ("tidegate sbatch -C A100", "add `--gres=gpu:1`"),
+        ("tidegate sbatch -w n1", "--nodelist chooses among machines that have joined"),
+        ("tidegate sbatch -x n1", "--exclude chooses among machines that have joined"),
         ("tidegate sbatch -A typo", "Invalid account"),
         ("tidegate sbatch --qos typo", "Invalid qos"),
         ("tidegate sbatch -p default,typo", "Invalid partition"),

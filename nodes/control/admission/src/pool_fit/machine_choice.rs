@@ -40,6 +40,16 @@ pub(super) enum UnmetChoice {
          `sinfo -o '%N %f'` lists the features"
     )]
     UnknownFeature { pool: String, feature: String },
+    #[error(
+        "Invalid node name specified: {option} chooses among machines that have joined a static pool, but pool {pool} starts \
+         its own nodes; remove the option"
+    )]
+    NamesWithoutMachines { option: &'static str, pool: String },
+    #[error(
+        "Invalid feature specification: pool {pool} starts its own nodes, so --constraint can only name the GPU model of a \
+         job that asks for GPUs; for a GPU, add `--gres=gpu:1`, and otherwise remove the option"
+    )]
+    FeatureWithoutMachines { pool: String },
     #[error("Invalid feature specification: join features with `|` and `&`, without counts or parentheses")]
     ComplexConstraint,
     #[error("Invalid feature specification: only GPU models can be in brackets; name one of the labels")]
@@ -122,7 +132,7 @@ impl MachineChooser {
         let is_on_machines = pool.is_some_and(|(id, _)| state.machines().has_pool(id));
         // A run in a VM pool can exclude machines of a fallback pool, but cannot require them.
         let choices = if is_on_machines { machines.as_slice() } else { &[] };
-        self.check_names(pool_name, choices, &machines)?;
+        self.check_names(pool_name, is_on_machines, choices, &machines)?;
         // If `--nodelist` has fewer names than the job has nodes, the job must include those machines, but its other
         // nodes are unrestricted.
         let is_short = self.request.is_script && self.settings.machines.only.len() < self.members;
@@ -137,6 +147,9 @@ impl MachineChooser {
             let has_gpus = !matches!(self.need, Need::Part(part) if part.gpu_milli == 0);
             let may_name_model = has_gpus && pool.is_some() && !is_on_machines;
             if !(may_name_model && require_vm_model(&constraint, &mut self.settings)) {
+                if !is_on_machines && !constraint.is_empty() {
+                    return Err(UnmetChoice::FeatureWithoutMachines { pool: pool_name.to_owned() });
+                }
                 let features = PoolFeatures { state, pool: pool_name, machines: choices };
                 features.require(&constraint, (has_gpus, self.members), &mut self.settings)?;
             }
@@ -159,6 +172,7 @@ impl MachineChooser {
     fn check_names(
         &mut self,
         pool: &str,
+        is_on_machines: bool,
         choices: &[(NodeId, &MachineNode)],
         machines: &[(NodeId, &MachineNode)],
     ) -> Result<(), UnmetChoice> {
@@ -173,6 +187,9 @@ impl MachineChooser {
                 names.iter().filter(|name| !known.contains(name.as_str())).cloned().collect();
             if unknown.is_empty() {
                 continue;
+            }
+            if is_script && !is_on_machines && machines.is_empty() {
+                return Err(UnmetChoice::NamesWithoutMachines { option, pool: pool.to_owned() });
             }
             let names = format_names(&unknown);
             if is_script {
