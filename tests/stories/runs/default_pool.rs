@@ -103,7 +103,11 @@ fn a_command_starts_without_the_gpu_that_an_outside_process_has_filled() -> Resu
     driver.write("processes", format!("GPU-0, {}, 69632\n", std::process::id()))?;
     let cluster = TestCluster::options().with_mock_gpus(&driver, 1)?.up()?;
     let sees = |more| cluster.job(&job("echo \"[$CUDA_VISIBLE_DEVICES]\"", more));
-    assert_eq!(cluster.tidegate(["submit", &sees("")?, "--stream"])?.succeeded()?.stdout, "[]\n");
+    let without = cluster.tidegate(["submit", &sees("")?, "--name", "without", "--stream"])?.succeeded()?;
+    assert_eq!(without.stdout, "[]\n");
+    assert!(without.stderr.contains("`--gpus 1` waits for one"), "{without}");
+    let shown = cluster.run("without")?["notes"].to_string();
+    assert!(shown.contains("started without a GPU"), "{shown}");
 
     cluster.tidegate(["submit", &sees("resources: {gpus: 1}")?, "--name", "train"])?.succeeded()?;
     let explained = cluster.tidegate(["run", "explain", "train"])?.succeeded()?;

@@ -158,8 +158,23 @@ pub(crate) async fn load_status(
             status.result = last.result_by(|end| run.result(end));
         }
     }
+    status.notes.extend(missed_gpu_note(&run));
     status.notes.extend(blockage_notes(app, &run.workspace, &run.name));
     Ok((run.id, status))
+}
+
+/// Returns a note if `run` has started without the GPU that it would have taken unasked.
+///
+/// The need of such a run changes only while an element waits, so it is that of the last one to start.
+pub(crate) fn missed_gpu_note(run: &LiveRun) -> Option<String> {
+    let ElementCounts { queued, running, completed, failed, .. } = run.elements;
+    // A reused step has no pool, and has never started.
+    let has_started = !run.pool.is_empty() && queued == 0 && running + completed + failed > 0;
+    let has_no_gpu = matches!(run.need, Need::Part(part) if part.gpu_milli == 0);
+    let subject = if run.count == 1 { "it" } else { "its last element" };
+    (run.settings.has_optional_gpu && has_no_gpu && has_started).then(|| {
+        format!("{subject} started without a GPU, because none was available to it; `--gpus 1` waits for one")
+    })
 }
 
 /// Returns warnings that explain why the leader has made no progress on a run for a minute or more.

@@ -139,6 +139,7 @@ pub(super) async fn load_details(app: &App, run: LiveRun, element: Option<u32>) 
     details.notes.extend(reuse.await?);
     details.notes.extend(app.read(move |core| live_view::list_node_warnings(core, slot.run)).await?);
     details.notes.extend(live_view::storage_note(app, run.state));
+    details.notes.extend(live_view::missed_gpu_note(&run));
     details.notes.extend(live_view::blockage_notes(app, &run.workspace, &run.name));
     details.notes.extend(app.read(move |core| stall_view::notes(core.state(), slot)).await?);
     use_view::add_live_notes(app, slot, &mut details.notes).await?;
