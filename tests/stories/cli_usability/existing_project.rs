@@ -30,10 +30,14 @@ fn a_run_uses_the_active_python_environment_by_default() -> Result<()> {
         "tidegate submit --stream --environment ../lab -- python",
         "tidegate submit --stream -- python",
         "tidegate submit --stream -- lab-only",
+        "echo 'command: lab-only' | tidegate submit --stream -",
+        "echo '{jobs: {a: {command: lab-only}}}' | tidegate submit - -n steps --wait >&2; tidegate logs steps-a",
         "tidegate sweep -n tune -- lab-only '{1,2}' >&2; tidegate logs tune-1",
     ] {
         assert_eq!(active(line)?.succeeded()?.stdout, expected, "{line}");
     }
+    let script = r"printf '#!/bin/sh\n#SBATCH -n1\nlab-only\n' > s.sbatch; tidegate submit --wait s.sbatch";
+    active(script)?.succeeded()?;
     let in_file = "echo '{command: command -v lab-only || echo absent, environment: host}' > host.yml
                    tidegate submit --stream host.yml";
     assert_eq!(active(in_file)?.succeeded()?.stdout, "absent\n");

@@ -2,16 +2,19 @@
 //! shell.
 
 use super::destination::{fetch_status, find_pool};
+use super::pipeline::compile;
 use crate::error::CliError;
 use crate::log::packages::find_package_list;
 use crate::output::note;
 use crate::this_machine::FOREIGN_SYSTEM;
 use anyhow::Context as _;
+use serde_json::{Value, json};
+use std::collections::BTreeMap;
 use std::path::{Component, Path, PathBuf};
 use tidegate_client::Client;
 use tidegate_os::env_vars::{CONDA_PREFIX, PATH, VIRTUAL_ENV};
 use tidegate_spec::shell_record::UnusedEnvironment;
-use tidegate_spec::{CommandJob, EnvironmentRef};
+use tidegate_spec::{CommandJob, EnvironmentRef, PipelineDocument, SHARDS};
 
 /// The value of `--environment` that selects the environment that is active in the shell.
 pub(super) const ACTIVE: &str = "active";
@@ -66,6 +69,68 @@ pub(super) fn apply_default(
     let own_path = job.environment_variables.get(PATH).map(|value| value.to_text()).unwrap_or_default();
     let is_named = [&job.command, &own_path].iter().any(|text| text.contains(&format!("{path}/bin")));
     Ok((!is_named).then(|| UnusedEnvironment { path, suggestion: suggestion.to_owned() }))
+}
+
+/// Sets the shell's active environment on each step of a pipeline on which [`apply_default`] would set it.
+pub(super) fn apply_default_to_steps(
+    connect: &dyn Fn() -> Result<Client, CliError>,
+    document: &mut PipelineDocument,
+) -> Result<(), CliError> {
+    let Some(active) = find_active() else { return Ok(()) };
+    let client = connect()?;
+    let plan = compile(document, &client)?.plan;
+    // The shards of a parallel step get their environment from the same keys as the step that merges them.
+    let unnamed = plan
+        .steps
+        .iter()
+        .filter(|step| step.job.environment.is_unnamed() && !step.job.outputs.contains_key(SHARDS));
+
+    let mut destinations = BTreeMap::new();
+    let mut is_used = false;
+    let mut others = Vec::new();
+    for step in unnamed {
+        let job = &step.job;
+        let destination = (job.pool(), job.serverless().is_some(), job.tidegate.partitions.first());
+        let is_own_server = || find_local_data(&client, job).is_some_and(|data| data.read_dir().is_ok());
+        let is_here = *destinations.entry(destination).or_insert_with(is_own_server);
+        if is_here && let Some(keys) = find_step_keys(&mut document.json, &step.name) {
+            keys["environment"] = json!(refer_to(&active)?);
+            is_used = true;
+        } else {
+            others.push(step.name.as_str());
+        }
+    }
+
+    let path = active.display();
+    if is_used {
+        note(format_args!("steps that name no environment use the active environment {path}"));
+    }
+    if !others.is_empty() {
+        let names = others.join(", ");
+        note(format_args!(
+            "these steps do not get the active environment {path}, so give them an `environment` if they need its packages: {names:.200}"
+        ));
+    }
+    Ok(())
+}
+
+/// Returns the map that takes the `environment` of the planned step `name`, or `None` if it is inside a registered
+/// component.
+fn find_step_keys<'a>(pipeline: &'a mut Value, name: &str) -> Option<&'a mut Value> {
+    let step = if PipelineDocument::is_parallel(pipeline) {
+        pipeline
+    } else {
+        let top = if pipeline["jobs"].is_null() { "/component/jobs" } else { "/jobs" };
+        pipeline.pointer_mut(&format!("{top}/{}", name.replace('-', "/component/jobs/")))?
+    };
+    let inner = if PipelineDocument::is_parallel(&step["component"]) {
+        "/component/task"
+    } else if PipelineDocument::is_parallel(step) {
+        "/task"
+    } else {
+        ""
+    };
+    step.pointer_mut(inner).filter(|keys| keys.is_object())
 }
 
 fn suggest_package_list() -> &'static str {

@@ -1,6 +1,6 @@
 //! Submits a pipeline or a sweep for `tidegate submit`.
 
-use super::active_environment::apply_default;
+use super::active_environment::{apply_default, apply_default_to_steps};
 use super::change::{set_all, with_labels, with_variables};
 use super::checkout::{find_checkout, record_checkouts};
 use super::code_upload::find_code_directory;
@@ -48,9 +48,7 @@ impl SubmitArgs {
         let code = find_trial_code(&document, folder).filter(|_| is_sweep);
         let parent = document.json["parent_job_name"].clone();
         let connect = || global.client_for_child_of(parent.as_str());
-        let is_piped = self.file.as_deref() == Some(Path::new("-"));
-        let given = if is_piped { GivenVariables::All } else { GivenVariables::Options(&self.env) };
-        given.seal_document(&connect, &mut document.json)?;
+        self.take_from_shell(&connect, &mut document)?;
         if is_sweep && let Some(source) = &self.from_checkpoint {
             crate::checkpoint::begin_trials_from(&connect()?, source, &mut document)?;
         }
@@ -98,6 +96,23 @@ impl SubmitArgs {
         print_warnings(&response.warnings, &warnings);
         note_reusable(&response);
         self.finish(format, &client, &response, &head)
+    }
+
+    /// Seals the variables that were given in this shell, and gives a pipeline's steps its active environment.
+    fn take_from_shell(
+        &self,
+        connect: &dyn Fn() -> Result<Client, CliError>,
+        document: &mut PipelineDocument,
+    ) -> Result<(), CliError> {
+        let is_piped = self.file.as_deref() == Some(Path::new("-"));
+        let given = if is_piped { GivenVariables::All } else { GivenVariables::Options(&self.env) };
+        given.seal_document(connect, &mut document.json)?;
+
+        // A copy, and a job of a batch endpoint, have no file and owe nothing to this shell.
+        if self.file.is_some() && !PipelineDocument::is_sweep(&document.json) {
+            apply_default_to_steps(connect, document)?;
+        }
+        Ok(())
     }
 
     /// Replaces the names that were typed after `--after` with those of their runs.

@@ -71,11 +71,13 @@ impl SubmitArgs {
         {
             job.environment = environment;
         }
-        let unused_environment = match source {
-            Some(JobSource::Args(_) | JobSource::File(_)) if self.environment.is_none() => {
-                active_environment::apply_default(client, &mut job)?
-            }
-            _ => None,
+        // `sbatch` has no `file`. It passes on the shell's variables instead.
+        let is_from_shell =
+            self.file.is_some() || matches!(source, Some(JobSource::Args(_) | JobSource::File(_)));
+        let unused_environment = if is_from_shell && self.environment.is_none() {
+            active_environment::apply_default(client, &mut job)?
+        } else {
+            None
         };
         run_warnings::warn_about_keys(&draft.checked.without_effect);
         let folder = source.map_or(Path::new("."), JobSource::folder);
