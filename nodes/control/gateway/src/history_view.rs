@@ -10,7 +10,7 @@ pub(crate) use tidegate_reconcile::runs::history::{
 use tidegate_scheduler::event::{What, requeue_reason};
 use tidegate_scheduler::forecast::money;
 use tidegate_scheduler::ids::{Fence, RunId, Slot};
-use tidegate_scheduler::message::StopCause;
+use tidegate_scheduler::message::{End, StopCause};
 use tidegate_scheduler::time::Millis;
 use tidegate_spec::ArrayIndices;
 use tidegate_store::{EventFilter, RunHistory};
@@ -118,7 +118,10 @@ fn describe_stop(history: &RunHistory, slot: Slot, fence: Fence, by: RunId) -> R
     let subject =
         if is_array { format!("element {}", load_index(history, slot)?) } else { "the run".to_owned() };
     let attempt = history.attempt(fence)?;
-    if attempt.as_ref().is_some_and(|row| row.accepted()) {
+    if let Some(row) = attempt.as_ref().filter(|row| row.accepted()) {
+        if row.report.as_ref().is_some_and(|report| report.end == End::Stopped) {
+            return Ok(format!("{subject} was stopped for run {name}, and not queued again"));
+        }
         return Ok(format!("{subject} was asked to make room for run {name}, but ended first"));
     }
     let reason = attempt.and_then(|row| row.reason);
