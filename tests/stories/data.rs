@@ -246,7 +246,8 @@ fn steps_pass_an_output_through_a_datastore() -> Result<()> {
         run_stdout(&cluster, "submit job.yml --stream --input d=azureml://jobs/p-a/outputs/o")?,
         "made\n"
     );
-    let again = "submit p.yml --dry-run --set jobs.a.outputs.o.path=azureml://datastores/disk/paths/fixed";
+    let again =
+        "submit p.yml --reuse --dry-run --set jobs.a.outputs.o.path=azureml://datastores/disk/paths/fixed";
     assert!(run_stdout(&cluster, again)?.contains("it writes its output `o` to a datastore"));
     each_trial_has_its_own_folder(&cluster, &files)
 }
