@@ -62,7 +62,8 @@ pub(super) fn find_quota_blockers(present: &IndexedFork, id: RunId) -> QuotaFind
     let everywhere = state.list_obstacles_on(&quota, id, &[], now);
     if !everywhere.is_empty() {
         let rule = find_rounding_rule(&everywhere, "fractions count as the GPUs that they occupy");
-        let blockers = everywhere.into_iter().map(|obstacle| describe(obstacle, None)).chain(rule).collect();
+        let blockers =
+            rule.into_iter().chain(everywhere.into_iter().map(|obstacle| describe(obstacle, None))).collect();
         return QuotaFindings { blockers, holds_run: true };
     }
 
@@ -73,7 +74,8 @@ pub(super) fn find_quota_blockers(present: &IndexedFork, id: RunId) -> QuotaFind
     if !elsewhere.is_empty() {
         let text = "fractions count as the GPUs that they occupy, so it waits for room on one that is counted already";
         let rule = find_rounding_rule(&elsewhere, text);
-        let blockers = elsewhere.into_iter().map(|obstacle| describe(obstacle, None)).chain(rule).collect();
+        let blockers =
+            rule.into_iter().chain(elsewhere.into_iter().map(|obstacle| describe(obstacle, None))).collect();
         return QuotaFindings { blockers, holds_run: false };
     }
 
@@ -109,7 +111,8 @@ pub(super) fn find_quota_blockers(present: &IndexedFork, id: RunId) -> QuotaFind
     QuotaFindings { blockers: blockers.collect(), holds_run }
 }
 
-/// Returns a blocker with `rule` if the amounts of any of `obstacles` are rounded up to whole GPUs.
+/// Returns a blocker with `rule` if the amounts of any of `obstacles` are rounded up to whole GPUs. It goes before their
+/// blockers, because lists show only the last.
 fn find_rounding_rule(obstacles: &[QuotaObstacle], rule: &str) -> Option<Blocker> {
     obstacles
         .iter()
