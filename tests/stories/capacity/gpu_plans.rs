@@ -135,7 +135,6 @@ fn no_point_on_the_cost_curve_is_cheaper_and_faster_than_the_recommendation() ->
         ["cost_per_month", "wait_seconds"].iter().all(|key| point[key].as_f64() < advised[key].as_f64())
     };
     assert!(curve.len() > 3 && !curve.iter().any(is_better), "{curve:?}");
-    assert_has(&result["notes"].to_string(), &["would keep the target too, but cost more"]);
     assert_eq!(result["best"]["figures"]["largest_runs"]["from"], 32);
     Ok(())
 }

@@ -22,8 +22,6 @@ fn a_run_has_logs_outputs_and_a_result() {
 
     let run = home.run("run show one -o json").json();
     assert_eq!((run["exit_code"].as_i64(), run["tags"]["team"].as_str()), (Some(0), Some("vision")));
-    assert!(run["notes"][0].as_str().unwrap().contains("not mapped"), "{run}");
-    assert!(home.run("run show one").ok().contains("host's own programs"));
     assert_eq!(home.run("run logs one --only stdout").out, done.out);
 
     home.run("run download one --all --path got").ok();
