@@ -78,7 +78,12 @@ fn run(page: &str) -> Result<()> {
         return check_output(&text, &output)
             .with_context(|| format!("{page} shows what its commands do not print"));
     }
-    follow(&TestCluster::up()?, page, &text)
+    let cluster = TestCluster::up()?;
+    // Test servers have no conda tool, and the pages only check their Spark jobs.
+    if text.contains("runtime_version") {
+        cluster.map_environments(&["spark-3.5"])?;
+    }
+    follow(&cluster, page, &text)
 }
 
 /// Types the commands of a page in the folder `reader`.

@@ -47,7 +47,8 @@ impl ContentUser<'_> {
 /// Makes a pool in the workspaces `a` and `b`. Returns the tokens of ann and abe, who work in `a`, and of bob in `b`.
 fn with_pools(server: &TestGateway) -> [String; 3] {
     for workspace in ["a", "b"] {
-        let pool = json!({"type": "amlcompute", "max_instances": 0});
+        // A machine that joins later may be able to build an image.
+        let pool = json!({"type": "amlcompute", "tidegate": {"provider": "static"}});
         let made = server.put(&format!("/pools/default?workspace={workspace}"), &pool);
         assert!(made.status < 300, "{made:?}");
     }

@@ -25,8 +25,7 @@ fn a_run_keeps_the_environment_version_that_it_was_submitted_with() {
     let before = json!({"job": {"command": "true", "environment": "azureml:py"}});
     assert_eq!(server.post("/runs", &before).problem(), "unknown-environment");
     // No node needs an engine for a mapped image.
-    let mapped = server.put("/config", &json!({"key": "environments.py", "value": {"venv": "/srv/py"}}));
-    assert!(mapped.status < 300, "{mapped:?}");
+    server.configure("environments.py", json!({"venv": "/srv/py"}));
     let versions = [(None, "a"), (None, "a"), (None, "b"), (Some("1"), "a")]
         .map(|(version, image)| put(&server, version, image))
         .map(|(status, view)| (status, view["version"].as_str().unwrap().to_owned()));
@@ -91,7 +90,10 @@ fn openapi_schemas_are_named_after_their_asset_kind() {
 
 #[test]
 fn the_build_context_of_an_image_must_be_stored() {
-    let server = TestGateway::with_pool();
+    let server = TestGateway::start();
+    // A machine that joins later may have a container engine.
+    let pool = json!({"type": "amlcompute", "tidegate": {"provider": "static"}});
+    assert_eq!(server.put("/pools/default", &pool).status, 200);
     let kind = TreeKind::File { digest: Digest::of(b"FROM x"), size: 6, executable: false };
     let tree = FolderTree::new(vec![TreeEntry { path: "Dockerfile".into(), kind }]).unwrap().encode();
     let definition = json!({"build": {"path": format!("tree:{}", Digest::of(&tree))}});

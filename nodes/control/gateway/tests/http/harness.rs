@@ -14,6 +14,8 @@ use tidegate_oidc::SignInSettings;
 use tidegate_provider::Catalogue;
 use tidegate_reconcile::Reconcilers;
 use tidegate_scheduler::Limits;
+use tidegate_scheduler::command::{ClientCommand, ConfigCommand, ConfigFile};
+use tidegate_scheduler::ids::ControllerId;
 use tokio::sync::oneshot;
 
 pub(crate) const TOKEN: &str = "a-token-for-tests";
@@ -156,6 +158,17 @@ impl TestGateway {
         let response = server.put("/pools/default", &json!({"type": "amlcompute", "max_instances": 0}));
         assert_eq!(response.status, 200, "{response:?}");
         server
+    }
+
+    /// Changes a key of the configuration. The cluster shares it only once a controller has reported its file.
+    pub(crate) fn configure(&self, key: &str, value: Value) {
+        let controller = ControllerId(self.controller().membership().id);
+        let report = ConfigCommand::File { controller, file: ConfigFile::default() };
+        let reported = self.controller().execute(None, ClientCommand::Configure(Box::new(report)));
+        actix_rt::System::new().block_on(reported).unwrap();
+
+        let response = self.put("/config", &json!({"key": key, "value": value}));
+        assert!(response.status < 300, "{response:?}");
     }
 
     pub(crate) fn controller(&self) -> &Controller {

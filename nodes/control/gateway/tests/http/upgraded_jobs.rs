@@ -34,9 +34,7 @@ fn list_runs(server: &TestGateway) -> Vec<(Value, Value)> {
 
 /// Stores jobs as 0.6.0 accepted them, and marks them as the core does at the upgrade. A mapping lets them pass admission.
 fn store_earlier_jobs(server: &TestGateway) {
-    let map = |name: &str, value: Value| {
-        put(server, "/config", json!({"key": format!("environments.{name}"), "value": value}))
-    };
+    let map = |name: &str, value: Value| server.configure(&format!("environments.{name}"), value);
     put(server, "/pools/default", json!({"type": "amlcompute", "max_instances": 0}));
     put(
         server,

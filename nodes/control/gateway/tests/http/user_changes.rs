@@ -205,6 +205,7 @@ fn pool_settings_that_run_code_as_the_agent_need_a_cluster_role() {
     };
     let (status, refused) = apply(&ann, json!({"setup": "make"}));
     assert!(status == 403 && refused.to_string().contains("whole cluster"), "{refused}");
+    server.configure("preparation.containers", json!(false));
     assert_eq!(apply(&ann, json!({"containers": true})).0, 403);
     let local = json!({"type": "amlcompute", "max_instances": 0, "tidegate": {"containers": true}});
     assert_eq!(ann.send("PUT /pools/local", &local).0, 403);
