@@ -28,7 +28,7 @@ const MAX_PASSES: usize = 8;
 
 /// The cluster as it will be once the decisions of a pass have taken effect.
 #[derive(Clone)]
-pub(super) struct Trial<'a> {
+pub(super) struct PlacementTrial<'a> {
     /// The input of the real pass.
     input: &'a PlanInput<'a>,
     state: State,
@@ -36,7 +36,7 @@ pub(super) struct Trial<'a> {
     over_quota: BTreeSet<NodeId>,
 }
 
-impl<'a> Trial<'a> {
+impl<'a> PlacementTrial<'a> {
     /// Forks the cluster, and applies the commands of `plan` whose position `is_included` selects. `queues` is an
     /// index without nodes.
     pub(super) fn new(
@@ -44,10 +44,10 @@ impl<'a> Trial<'a> {
         queues: Index,
         plan: &Plan,
         is_included: &dyn Fn(usize) -> bool,
-    ) -> Trial<'a> {
+    ) -> PlacementTrial<'a> {
         let index = queues.with_nodes(input.state);
         let mut trial =
-            Trial { input, state: input.state.fork(), index, over_quota: plan.over_quota.clone() };
+            PlacementTrial { input, state: input.state.fork(), index, over_quota: plan.over_quota.clone() };
 
         let included = plan.commands.iter().enumerate().filter(|(at, _)| is_included(*at));
         let planned = included.map(|(_, command)| Command::Plan(command.clone()));

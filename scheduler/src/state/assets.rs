@@ -244,9 +244,7 @@ impl Assets {
                 check_asset_name(&new_key)?;
                 self.check_name_unused(&new_key)?;
                 asset.changed = now;
-                for version in &mut asset.versions {
-                    version.changed = now;
-                }
+                asset.versions.iter_mut().for_each(|version| version.changed = now);
             }
             AssetChange::Migrate { versions, labels } => asset.migrate(key, versions, labels)?,
             _ => asset.edit(key, change, now)?,

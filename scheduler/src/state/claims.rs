@@ -41,18 +41,22 @@ impl PreemptionClaim {
     }
 
     /// Returns whether the claim has no places yet, because its nodes are still being created.
-    pub fn awaits_nodes(&self) -> bool {
+    pub fn waits_for_nodes(&self) -> bool {
         self.nodes.is_empty()
     }
 
     /// Returns the number of members of `run` that the claim has paid for.
     pub fn count_members(&self, run: &Run) -> u32 {
-        if self.awaits_nodes() { run.members() } else { self.nodes.iter().map(|(_, members)| members).sum() }
+        if self.waits_for_nodes() {
+            run.members()
+        } else {
+            self.nodes.iter().map(|(_, members)| members).sum()
+        }
     }
 
     /// Returns whether a start on `node` redeems the claim.
     pub(super) fn covers(&self, node: NodeId) -> bool {
-        self.awaits_nodes() || self.nodes.iter().any(|(claimed, _)| *claimed == node)
+        self.waits_for_nodes() || self.nodes.iter().any(|(claimed, _)| *claimed == node)
     }
 }
 

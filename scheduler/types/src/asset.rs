@@ -98,6 +98,10 @@ pub struct KindProperties {
     pub has_event_queue: bool,
     /// Whether the files of an asset are withheld from the readers of its workspace.
     pub is_private: bool,
+    /// The JSON pointer to the job in a definition, if assets of this kind submit a stored job again and again.
+    pub job_pointer: Option<&'static str>,
+    /// Whether the runs of that job are instances that the leader keeps running.
+    pub has_instances: bool,
     pub owner_in_version_3: OwnerRecord,
     is_in_version_2: bool,
 }

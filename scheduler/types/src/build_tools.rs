@@ -12,14 +12,19 @@ pub const BUILD_TOOLS_PROTOCOL: u32 = 11;
 pub struct BuildTools(u8);
 
 impl BuildTools {
+    /// The empty set.
     pub const NONE: BuildTools = BuildTools(0);
     /// Any program that installs Python packages into a new environment.
     pub const PIP: BuildTools = BuildTools(1);
     /// Any program that also installs another version of Python.
     pub const PYTHONS: BuildTools = BuildTools(2);
+    /// The program uv.
     pub const UV: BuildTools = BuildTools(4);
+    /// Any program that creates conda environments.
     pub const CONDA: BuildTools = BuildTools(8);
+    /// Any engine that fetches and builds images.
     pub const CONTAINERS: BuildTools = BuildTools(16);
+    /// Every tool.
     pub const ALL: BuildTools = BuildTools(31);
 
     /// Each tool with the programs that provide it.
@@ -54,6 +59,7 @@ impl BuildTools {
         !self.intersection(other).is_empty()
     }
 
+    /// Returns whether the set has no tool.
     pub const fn is_empty(self) -> bool {
         self.0 == 0
     }

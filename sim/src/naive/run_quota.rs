@@ -481,7 +481,7 @@ impl<'a> NaiveRunQuota<'a> {
         let (claim, run) = (state.claim(id)?, state.run(id)?);
         let pool = state.pool(run.pool).filter(|_| claim.pool == run.pool)?;
         let mut parts = list_parts(state, pool, run.need, &claim.places);
-        if claim.awaits_nodes() {
+        if claim.waits_for_nodes() {
             parts = vec![find_part(state, pool, run.need, None); NaiveDemand::of(run).members as usize];
         } else if parts.is_empty() {
             let nodes = list_member_nodes(&claim.nodes).into_iter();

@@ -1,13 +1,15 @@
 //! Resolves the environments of submitted jobs. A reference to an environment of the workspace is replaced by its
 //! definition, so that the run keeps what it was submitted with.
 
+mod earlier;
+mod support;
+
 use crate::admission::Admission;
 use crate::earlier_job::EarlierJob;
-use crate::environment_support;
 use crate::error::AdmissionError;
 use crate::image_digest::{ImageDigests, keep_digest};
 use crate::once_cache::OnceCache;
-use crate::pool_preparation::{NodeOrigin, PoolPreparation};
+use crate::pool_preparation::{PoolOrigin, PoolPreparation};
 use crate::request::CommandRequest;
 use crate::submissions::SubmitPurpose;
 use serde_json::{Value, json};
@@ -110,7 +112,7 @@ pub(crate) async fn complete_environment(
     }
     let mapped =
         Vec::from_iter(admission.controller.settings().environments().into_iter().map(|(name, _)| name));
-    let usable = environment_support::check(&job.environment, workspace, &mapped, purpose);
+    let usable = support::check(&job.environment, workspace, &mapped, purpose);
     let has_image = job.environment.definition().is_some_and(|definition| definition.image.is_some());
     if usable.is_ok() && !has_image {
         return Ok(None);
@@ -127,7 +129,7 @@ pub(crate) async fn complete_environment(
 
     if job.serverless().is_some() {
         let rents = admission.controller.accounts().values().any(|account| account.settings.serverless);
-        pools = vec![PoolPreparation::serverless(if rents { NodeOrigin::Rented } else { NodeOrigin::Local })];
+        pools = vec![PoolPreparation::serverless(if rents { PoolOrigin::Rented } else { PoolOrigin::Local })];
     }
     // Without such a pool the run is about to be refused, and no registry needs to hear of it.
     if pools.iter().any(|pool| pool.may_run_containers(admission)) {

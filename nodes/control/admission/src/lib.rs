@@ -17,10 +17,8 @@ mod admission;
 mod assets;
 mod content_access;
 mod data;
-mod earlier_environment;
 mod earlier_job;
 mod environment;
-mod environment_support;
 mod error;
 mod gpu_numbers;
 #[cfg(test)]

@@ -16,7 +16,7 @@ use tidegate_spec::EnvironmentRef;
 
 /// Where the nodes of a pool come from.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum NodeOrigin {
+pub(crate) enum PoolOrigin {
     Local,
     Rented,
     Joined,
@@ -26,7 +26,7 @@ pub(crate) enum NodeOrigin {
 #[derive(Debug, Clone)]
 pub(crate) struct PoolPreparation {
     name: String,
-    pub(crate) origin: NodeOrigin,
+    pub(crate) origin: PoolOrigin,
     /// The pool's own setting, which overrides the cluster's.
     pub(crate) conda: Option<bool>,
     pub(crate) containers: Option<bool>,
@@ -43,9 +43,9 @@ impl PoolPreparation {
         let settings = ProviderSettings::of(state, id)?;
         let (conda, containers) = settings.preparation();
         let origin = match settings {
-            ProviderSettings::Local(_) => NodeOrigin::Local,
-            ProviderSettings::Rented(_) => NodeOrigin::Rented,
-            ProviderSettings::Machines(_) => NodeOrigin::Joined,
+            ProviderSettings::Local(_) => PoolOrigin::Local,
+            ProviderSettings::Rented(_) => PoolOrigin::Rented,
+            ProviderSettings::Machines(_) => PoolOrigin::Joined,
         };
         let name = state.pool(id).map(|pool| pool.settings.name.clone()).unwrap_or_default();
         let lacks_engine = !state.find_tools_missing_in_pool(id, BuildTools::CONTAINERS).is_empty();
@@ -53,7 +53,7 @@ impl PoolPreparation {
     }
 
     /// The pools that are created for serverless runs have no settings of their own.
-    pub(crate) fn serverless(origin: NodeOrigin) -> PoolPreparation {
+    pub(crate) fn serverless(origin: PoolOrigin) -> PoolPreparation {
         PoolPreparation { name: String::new(), origin, conda: None, containers: None, lacks_engine: false }
     }
 
@@ -104,7 +104,7 @@ impl PoolPreparation {
         needed: BuildTools,
     ) -> Result<(), UnusableEnvironment> {
         let needed = needed.without(BuildTools::PIP);
-        if self.origin != NodeOrigin::Local || needed.is_empty() {
+        if self.origin != PoolOrigin::Local || needed.is_empty() {
             return Ok(());
         }
         let missing = needed.without((admission.config.local_tools)());
@@ -136,8 +136,8 @@ pub(crate) async fn require_build_tools(
     let read = move |core: &Core| {
         let state = core.state();
         let pool = match region.map(|region| state.rentals().account(&region).is_some()) {
-            Some(true) => Some(PoolPreparation::serverless(NodeOrigin::Rented)),
-            Some(false) => Some(PoolPreparation::serverless(NodeOrigin::Local)),
+            Some(true) => Some(PoolPreparation::serverless(PoolOrigin::Rented)),
+            Some(false) => Some(PoolPreparation::serverless(PoolOrigin::Local)),
             None => target_pool(state, &workspace, pool.as_deref())
                 .map(|(id, _)| PoolPreparation::of(state, id))
                 .transpose()?,

@@ -80,8 +80,7 @@ fn by_role() -> Vec<Route> {
         Anywhere(Operator) => [pools::gpus::drain, pools::gpus::resume],
         InWorkspaces(Reader) => [pools::gpus::list, pools::gpu_timeline::show],
         User => [portal::links::show_features, portal::certificate::show, portal::sessions::end],
-        InWorkspace(Contributor) => [portal::links::create],
-        InWorkspace(Contributor) => [secrets::seal_values],
+        InWorkspace(Contributor) => [portal::links::create, secrets::seal_values],
         InWorkspace(Reader) => [homes::list, homes::show, homes::get_files, homes::get_file, homes::archive::get],
         InWorkspace(Contributor) => [
             homes::delete, homes::remove_files, homes::check_out, homes::create_code, runs::independent::submit_independent,

@@ -19,7 +19,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use std::collections::BTreeMap;
 use std::time::Duration;
-use tidegate_scheduler::asset::{AssetKey, AssetKind, UPGRADED};
+use tidegate_scheduler::asset::{AssetKey, UPGRADED};
 use tidegate_scheduler::command::{AssetChange, AssetCommand, ClientCommand, ExpectedAsset, MigratedVersion};
 use tidegate_scheduler::state::assets::Asset;
 use tidegate_scheduler::{State, version};
@@ -76,7 +76,7 @@ async fn migrate(app: &Services, state: &State, key: &AssetKey, asset: &Asset) -
     let record = UpgradeRecord { has_other_environment: !versions.is_empty() };
     let mut labels =
         BTreeMap::from([(UPGRADED.to_owned(), Some(serde_json::to_string(&record).map_err(internal)?))]);
-    if key.kind == AssetKind::DEPLOYMENT && !jobs.is_empty() {
+    if key.kind.properties().has_instances && !jobs.is_empty() {
         labels.insert(LEDGER.to_owned(), Some(renumber_builds(asset, &jobs)?));
     }
     let expected = Some(ExpectedAsset::Revision(asset.revision()));

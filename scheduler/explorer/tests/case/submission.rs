@@ -49,15 +49,8 @@ impl ExploredCase {
         };
         let min_size = words.take_number("nodes").unwrap_or(1).max(1);
         let max_size = words.take_number("max-nodes").unwrap_or(1).max(min_size);
-        let mut gpus = words.take_number("gpus").unwrap_or(1).max(1);
-
-        // The specification knows one size of a member, so a whole node must be the same everywhere.
-        let node_size = cluster.nodes.first()?.gpus.count();
-        let is_whole =
-            words.take_flag("whole") && cluster.nodes.iter().all(|node| node.gpus.count() == node_size);
-        if is_whole {
-            gpus = node_size;
-        }
+        let whole_size = self.take_whole_size(words);
+        let gpus = whole_size.unwrap_or(words.take_number("gpus").unwrap_or(1).max(1));
         let job = TinyJob {
             name,
             home: words
@@ -99,10 +92,18 @@ impl ExploredCase {
                 amounts: [words.take_number("cpus"), words.take_number("memory")],
                 parent: words.take_number("parent"),
             },
-            is_whole,
+            is_whole: whole_size.is_some(),
             is_slow: words.take_flag("slow"),
             is_fragile: words.take_flag("fragile"),
         })
+    }
+
+    /// Returns the GPUs of a node if the job takes whole ones. The specification knows one size of a member, so all nodes
+    /// must have the same.
+    fn take_whole_size(&self, words: &mut LineWords<'_>) -> Option<u32> {
+        let nodes = &self.cluster.nodes;
+        let size = nodes.first()?.gpus.count();
+        (words.take_flag("whole") && nodes.iter().all(|node| node.gpus.count() == size)).then_some(size)
     }
 
     /// Applies the words that depend on other lines. The specification does not know which CPUs a booking keeps, or how

@@ -191,19 +191,11 @@ impl TinyCluster {
     ) -> Option<PropertyBreach> {
         let is_rival = |run: &usize| *run != first && self.runs[*run].pool == self.runs[first].pool;
         let is_new = |unit: &RunningUnit| started.iter().any(|new| new.id == unit.id);
-        // The property assumes true estimates, and there is none of when a stopping unit ends or a promised run starts.
-        let is_uncertain = self.units.iter().any(|unit| unit.notice.is_some())
-            || self
-                .list_waiting()
-                .any(|run| self.runs[run].promise.is_some() || self.runs[run].claim.is_some())
-            || started
-                .iter()
-                .any(|unit| before.runs[unit.run].claim.is_some() && self.runs[unit.run].promise.is_none());
         // A run that lacks slots of its workspace gets no reservation.
         let lacks_slots =
             i64::from(self.job(first).min_size) > self.count_free_slots(first, RuleReading::Must);
         // A deferred run enters the queue in the same instant as another run starts, and either may come first.
-        if is_uncertain
+        if self.is_future_uncertain(started, before)
             || lacks_slots
             || self.runs[first].queued == self.now
             || !started.iter().any(|unit| is_rival(&unit.run))
@@ -265,6 +257,17 @@ impl TinyCluster {
                 )
                 .with_if(self.advance_to(reserved).is_holder(first), "in-booking")
         })
+    }
+
+    /// Reservations assume true estimates, and there is none of when a stopping unit ends or a promised run starts.
+    fn is_future_uncertain(&self, started: &[RunningUnit], before: &TinyCluster) -> bool {
+        self.units.iter().any(|unit| unit.notice.is_some())
+            || self
+                .list_waiting()
+                .any(|run| self.runs[run].promise.is_some() || self.runs[run].claim.is_some())
+            || started
+                .iter()
+                .any(|unit| before.runs[unit.run].claim.is_some() && self.runs[unit.run].promise.is_none())
     }
 
     /// Returns whether `unit` may delay `first`, because it takes only what is lent, or should end before a new VM is ready.

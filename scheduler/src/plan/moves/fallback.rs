@@ -61,7 +61,7 @@ impl Overflow {
                 || (!unplaced.is_empty() && !gets_nodes(id, pool, nodes, growth)));
         let leaving = match unplaced.head {
             _ if !may_fall_back => LeavingRuns::None,
-            Some((head, _)) if !awaits_nodes(input, head, nodes, growth) => LeavingRuns::All,
+            Some((head, _)) if !waits_for_nodes(input, head, nodes, growth) => LeavingRuns::All,
             _ => LeavingRuns::Unserved,
         };
 
@@ -128,7 +128,7 @@ fn gets_nodes(id: PoolId, pool: &Pool, nodes: &Nodes, growth: &mut Growth<'_>) -
 }
 
 /// Returns `true` if new nodes of its present pool will let the run `id` start, which therefore does not move.
-fn awaits_nodes(input: &PlanInput<'_>, id: RunId, nodes: &Nodes, growth: &mut Growth<'_>) -> bool {
+fn waits_for_nodes(input: &PlanInput<'_>, id: RunId, nodes: &Nodes, growth: &mut Growth<'_>) -> bool {
     let Some(run) = must_exist(input.state.run(id)) else { return false };
     let Some(pool) = input.state.pool(run.pool) else { return false };
     if !gets_nodes(run.pool, pool, nodes, growth) {
@@ -164,8 +164,8 @@ impl<'a, 'm> Mover<'a, 'm> {
         self.moves.decided.contains(&id) || self.input.state.claim(id).is_some()
     }
 
-    fn awaits_nodes(&mut self, id: RunId) -> bool {
-        awaits_nodes(self.input, id, self.moves.index.nodes(), &mut self.moves.growth)
+    fn waits_for_nodes(&mut self, id: RunId) -> bool {
+        waits_for_nodes(self.input, id, self.moves.index.nodes(), &mut self.moves.growth)
     }
 
     fn is_spent(&self) -> bool {
@@ -198,7 +198,7 @@ impl<'a, 'm> Mover<'a, 'm> {
                 for side in sides {
                     walk.push(lane, side.bounds.first, side);
                 }
-            } else if leaving == LeavingRuns::Unserved && self.awaits_nodes(first.run()) {
+            } else if leaving == LeavingRuns::Unserved && self.waits_for_nodes(first.run()) {
                 self.tries_left -= 1;
             } else if let Some(shape) = lane.shape(min) {
                 self.move_equal_runs(shape, fallbacks.len());
@@ -259,7 +259,7 @@ impl<'a, 'm> Mover<'a, 'm> {
 
         let mut to = self.find_due_pools(id, run);
         let mut target = MoveTarget::AnyNodes;
-        if self.awaits_nodes(id) {
+        if self.waits_for_nodes(id) {
             // A node is already on its way, so move the run only if it can start in its home pool at once.
             to.retain(|(to, _)| Some(*to) == state.home_pool(id));
             target = MoveTarget::ReadyNodes;
@@ -299,7 +299,7 @@ pub(crate) fn find_fallback_obstacles(input: &PlanInput<'_>, index: &Index, id: 
     let Some((run, pool)) = state.run(id).and_then(|run| Some((run, state.pool(run.pool)?))) else {
         return found;
     };
-    if awaits_nodes(input, id, index.nodes(), &mut moves.growth) {
+    if waits_for_nodes(input, id, index.nodes(), &mut moves.growth) {
         return found;
     }
 

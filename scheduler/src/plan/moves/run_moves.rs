@@ -11,7 +11,7 @@ use crate::plan::placement::constraints::PoolConstraints;
 use crate::plan::scaling::node_count::elements_per_node;
 use crate::plan::scaling::pool_growth::Growth;
 use crate::plan::scaling::scale::must_probe;
-use crate::plan::trial::Trial;
+use crate::plan::trial::PlacementTrial;
 use crate::policy::Topology;
 use crate::resources::Tier;
 use crate::state::State;
@@ -113,7 +113,7 @@ pub(super) struct RunMoves<'a> {
     /// The runs that the pass has started or moved, or for which it has rented nodes.
     pub(super) decided: BTreeSet<RunId>,
     vm_quota: Quota,
-    trial: Option<Trial<'a>>,
+    trial: Option<PlacementTrial<'a>>,
     /// The pools whose nodes the trial has booted, and whose own runs it has started.
     settled: BTreeSet<PoolId>,
     has_moved: bool,
@@ -148,11 +148,11 @@ impl<'a> RunMoves<'a> {
     }
 
     /// Returns the trial, in which the runs of `pool` have taken what they can of its present and coming nodes.
-    pub(super) fn prepare_trial(&mut self, pool: PoolId, plan: &Plan) -> &mut Trial<'a> {
+    pub(super) fn prepare_trial(&mut self, pool: PoolId, plan: &Plan) -> &mut PlacementTrial<'a> {
         let RunMoves { input, index, .. } = *self;
-        let trial = self
-            .trial
-            .get_or_insert_with(|| Trial::new(input, index.fork_queues(), plan, &|at| !plan.is_stop(at)));
+        let trial = self.trial.get_or_insert_with(|| {
+            PlacementTrial::new(input, index.fork_queues(), plan, &|at| !plan.is_stop(at))
+        });
         if self.settled.insert(pool) {
             trial.boot_nodes(pool);
             trial.settle(pool);

@@ -13,7 +13,7 @@ use crate::plan::assertions::must_exist;
 use crate::plan::pass::{Plan, PlanInput};
 use crate::plan::placement::timeline::{PoolInPass, Reservation, ReservationKind};
 use crate::plan::placement::unplaced::{EqualGangs, Unplaced};
-use crate::plan::trial::Trial;
+use crate::plan::trial::PlacementTrial;
 use crate::policy::Topology;
 use crate::resources::Need;
 use crate::state::State;
@@ -111,7 +111,7 @@ pub(super) fn choose_rentals(
         }
 
         // If the trial cannot tell, as with more starts than a few passes make, the counts stand.
-        let fork = || Trial::new(input, Index::of_queues(queues), plan, &|_| true);
+        let fork = || PlacementTrial::new(input, Index::of_queues(queues), plan, &|_| true);
         let mut trial = base.get_or_insert_with(fork).clone();
         let idle_before = trial.count_idle_nodes(id);
         let Some(started) = trial.rent(id, for_gangs + for_singles).and_then(|_| trial.settle(id)) else {
@@ -158,7 +158,8 @@ pub(crate) fn drop_outdated(
             continue;
         }
 
-        let trial = trial.get_or_insert_with(|| Trial::new(input, index.fork_queues(), plan, &|_| true));
+        let trial =
+            trial.get_or_insert_with(|| PlacementTrial::new(input, index.fork_queues(), plan, &|_| true));
         let idle_before = trial.count_idle_nodes(id);
         if trial.rent(id, count).and_then(|_| trial.settle(id)).is_some() {
             let unused = trial.count_idle_nodes(id).saturating_sub(idle_before);

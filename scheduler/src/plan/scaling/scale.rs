@@ -2,7 +2,7 @@
 
 use super::node_request::NodeRequest;
 use super::rental_trials::choose_rentals;
-use super::wanted_nodes::NodeSupply;
+use super::wanted_nodes::{NodeSupply, WantedNodes};
 use crate::command::{PlanCommand, ReleaseReason};
 use crate::ids::{NodeId, PoolId, RunId};
 use crate::index::{Nodes, PoolNodes, Queue};
@@ -312,6 +312,16 @@ fn plan_node_requests(
         return if wants_any { vec![request(1, 1)] } else { Vec::new() };
     }
 
+    list_requests(wanted, below_min, unplaced.nodes_for_stops > 0, request)
+}
+
+/// Turns `wanted` into requests, the most urgent first. `request` makes a plain one of a number of nodes and a batch size.
+fn list_requests(
+    wanted: WantedNodes,
+    below_min: u64,
+    is_for_stops: bool,
+    request: impl Fn(u64, u64) -> NodeRequest,
+) -> Vec<NodeRequest> {
     let mut requests = Vec::new();
     for batch in wanted.gangs {
         requests.push(NodeRequest { gang: batch.claimant, ..request(batch.nodes, batch.nodes) });
@@ -321,11 +331,7 @@ fn plan_node_requests(
         requests.push(NodeRequest { for_singles, ..request(wanted.singles, 1) });
     }
     if wanted.optional > 0 {
-        requests.push(NodeRequest {
-            may_take: false,
-            is_for_stops: unplaced.nodes_for_stops > 0,
-            ..request(wanted.optional, 1)
-        });
+        requests.push(NodeRequest { may_take: false, is_for_stops, ..request(wanted.optional, 1) });
     }
     requests
 }

@@ -139,10 +139,7 @@ fn plan_gang_requests(
             continue;
         }
 
-        let mut per_node = u64::from(elements_per_node(pool.capacity(), &equal.need));
-        if let Some(constraints) = &unplaced.constraints {
-            per_node = per_node.min(constraints.count_spare_fits_on_new_node(equal.need).into());
-        }
+        let per_node = count_places_on_new_node(view, unplaced, equal);
         if per_node == 0 {
             continue;
         }
@@ -165,14 +162,8 @@ fn plan_gang_requests(
                 break;
             }
             requests += usize::from(requested > 0);
-            let may_need_more = missing < on_empty_nodes;
-            batches.push(GangBatch {
-                gangs: equal,
-                nodes: requested,
-                is_granted,
-                may_need_more,
-                claimant: None,
-            });
+            let (nodes, may_need_more) = (requested, missing < on_empty_nodes);
+            batches.push(GangBatch { gangs: equal, nodes, is_granted, may_need_more, claimant: None });
 
             // A batch beyond the current quota may be refused, so it takes nothing from later gangs.
             if !is_granted {
@@ -193,6 +184,15 @@ fn plan_gang_requests(
 
     plan.steps += gangs.steps;
     batches
+}
+
+/// Returns how many members of `gangs` fit on a node that the pool creates.
+fn count_places_on_new_node(view: PoolInPass<'_>, unplaced: &Unplaced<'_>, gangs: EqualGangs) -> u64 {
+    let places = u64::from(elements_per_node(view.pool.capacity(), &gangs.need));
+    match &unplaced.constraints {
+        Some(constraints) => places.min(constraints.count_spare_fits_on_new_node(gangs.need).into()),
+        None => places,
+    }
 }
 
 /// Returns how many members of `gangs` can use the pool's free capacity. `booked` has the pool's bookings, but no

@@ -55,7 +55,7 @@ impl State {
 
     /// Tells the claims that wait for new nodes of `pool` that the provider has refused one.
     pub(super) fn refuse_claims(&mut self, pool: PoolId) {
-        let waiting = self.claims().filter(|(_, claim)| claim.pool == pool && claim.awaits_nodes());
+        let waiting = self.claims().filter(|(_, claim)| claim.pool == pool && claim.waits_for_nodes());
         for id in Vec::from_iter(waiting.map(|(id, _)| id)) {
             if let Some(claim) = self.claims.get_mut(&id) {
                 claim.is_refused = true;

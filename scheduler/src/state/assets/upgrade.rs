@@ -2,18 +2,14 @@
 
 use super::{Asset, Assets, check_put, set_labels};
 use crate::Refusal;
-use crate::asset::{AssetKey, AssetKind, UPGRADED};
+use crate::asset::{AssetKey, UPGRADED};
 use crate::command::MigratedVersion;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-/// The kinds whose assets submit a stored job again and again.
-const KINDS_WITH_JOBS: [AssetKind; 3] =
-    [AssetKind::SCHEDULE, AssetKind::DEPLOYMENT, AssetKind::BATCH_DEPLOYMENT];
-
 impl Assets {
     pub(in crate::state) fn mark_upgrade(&mut self) {
-        let with_jobs = self.iter().filter(|(key, _)| KINDS_WITH_JOBS.contains(&key.kind));
+        let with_jobs = self.iter().filter(|(key, _)| key.kind.properties().job_pointer.is_some());
         for key in Vec::from_iter(with_jobs.map(|(key, _)| key.clone())) {
             if let Some(asset) = self.by_key.get_mut(&key) {
                 Arc::make_mut(asset).labels.insert(UPGRADED.to_owned(), String::new());

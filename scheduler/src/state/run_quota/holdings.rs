@@ -352,7 +352,7 @@ impl State {
         let (claim, run) = self.find_live_claim(id)?;
         let pool = self.pool(claim.pool)?;
         let holdings = match claim.places.as_slice() {
-            [] if claim.awaits_nodes() => vec![self.find_holding(id, pool, run.need, run.members(), None)],
+            [] if claim.waits_for_nodes() => vec![self.find_holding(id, pool, run.need, run.members(), None)],
             [] => self.list_holdings(id, pool, run.need, &claim.nodes),
             places => self.list_holdings_at(id, pool, run.need, places),
         };

@@ -63,6 +63,8 @@ const DEFAULT: KindProperties = KindProperties {
     needs_stored_files: false,
     has_event_queue: false,
     is_private: false,
+    job_pointer: None,
+    has_instances: false,
     owner_in_version_3: OwnerRecord::Absent,
     is_in_version_2: false,
 };
@@ -194,7 +196,7 @@ asset_kinds! {
         max_versions: 1000,
         max_definition_bytes: 160 << 10,
         is_registry: false,
-    }, DEFAULT;
+    }, KindProperties { job_pointer: Some("/pinned/job"), has_instances: true, ..DEFAULT };
 
     /// A job that the leader submits at given times.
     SCHEDULE, ScheduleKind = AssetKind {
@@ -207,6 +209,7 @@ asset_kinds! {
         is_registry: false,
     }, KindProperties {
         keeps_one_version: true,
+        job_pointer: Some("/create_job"),
         owner_in_version_3: OwnerRecord::Definition,
         ..DEFAULT
     };
@@ -231,5 +234,5 @@ asset_kinds! {
         max_versions: 1000,
         max_definition_bytes: 256 << 10,
         is_registry: false,
-    }, KindProperties { keeps_one_version: true, ..DEFAULT };
+    }, KindProperties { keeps_one_version: true, job_pointer: Some("/job"), ..DEFAULT };
 }

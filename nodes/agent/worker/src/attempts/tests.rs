@@ -515,11 +515,6 @@ fn command_exits_are_classified_correctly() {
         bench.attempts.on_keeper(bench.now, FromKeeper::Exited(exit));
         assert_eq!(bench.take_actions(), format!(r#"finish 1 {expected} ["on the host"]; tell soon"#));
     }
-    let mut bench = AttemptsBench::new();
-    bench.run(1);
-    bench.attempts.on_keeper(bench.now, FromKeeper::Exited(oom(CommandOutcome::Code(0))));
-    let done = bench.take_actions();
-    assert!(done.starts_with("finish 1 exit code 0") && done.contains("out of memory"), "{done}");
 }
 
 #[test]

@@ -18,20 +18,16 @@ pub(super) struct EnvironmentMigration<'a> {
 
 impl EnvironmentMigration<'_> {
     pub(super) fn rewrite_definition(&self, kind: AssetKind, definition: &mut Value) -> ReconcileResult<()> {
-        let place = if kind == AssetKind::SCHEDULE {
-            "/create_job"
-        } else if kind == AssetKind::DEPLOYMENT {
-            "/pinned/job"
-        } else {
-            "/job"
+        let properties = kind.properties();
+        let Some(job) = properties.job_pointer.and_then(|place| definition.pointer_mut(place)) else {
+            return Ok(());
         };
-        let Some(job) = definition.pointer_mut(place) else { return Ok(()) };
         let named = job["environment"].clone();
         self.rewrite_job(job, None)?;
 
         // A change of scale derives the instances' job from the deployment's own keys again.
         let environment = job["environment"].clone();
-        if kind == AssetKind::DEPLOYMENT && environment != named && named["inference_config"].is_null() {
+        if properties.has_instances && environment != named && named["inference_config"].is_null() {
             definition["environment"] = environment;
         }
         Ok(())

@@ -17,8 +17,7 @@ impl<'a> UpgradedJob<'a> {
     /// Returns `None` if the asset `key` submits no steps or trials.
     pub(super) fn of(state: &'a State, key: &'a AssetKey) -> Option<Self> {
         let mut definition = read_definition(state, key, LATEST)?;
-        let job =
-            definition.get_mut(if key.kind == AssetKind::SCHEDULE { "create_job" } else { "job" })?.take();
+        let job = definition.pointer_mut(key.kind.properties().job_pointer?)?.take();
         PipelineDocument::is_pipeline(&job).then_some(Self { state, workspace: &key.workspace, job })
     }
 

@@ -34,7 +34,7 @@ impl PoolPlacement<'_, '_> {
             let unserved = &claims[at..];
             let served = match self.find_start_places(claim, plan) {
                 Some(places) => self.start_claimant(claim, places, plan),
-                None if claim.stored.awaits_nodes() => self.keep_new_nodes(unserved, plan),
+                None if claim.stored.waits_for_nodes() => self.keep_new_nodes(unserved, plan),
                 None => self.keep_places(unserved, plan),
             };
             if served.is_none() {
@@ -57,17 +57,17 @@ impl PoolPlacement<'_, '_> {
             return None;
         }
 
-        let places = if claim.stored.awaits_nodes() {
+        let places = if claim.stored.waits_for_nodes() {
             self.find_any_places(claim, plan)?
         } else {
             self.find_free_places(claim).or_else(|| self.find_substitute_places(claim))?
         };
-        (!self.awaits_handover(claim, &places, plan)).then_some(places)
+        (!self.waits_for_handover(claim, &places, plan)).then_some(places)
     }
 
     /// Returns whether the start in `places` needs quota or slots that the claim inherits from attempts which have not
     /// ended yet. The limits would otherwise be exceeded for a grace period.
-    fn awaits_handover(&self, claim: LiveClaim<'_>, places: &[Place], plan: &Plan) -> bool {
+    fn waits_for_handover(&self, claim: LiveClaim<'_>, places: &[Place], plan: &Plan) -> bool {
         let PlanInput { state, now, .. } = *self.input;
         let Some(workspace) = state.workspace_of(self.pool.workspace) else { return false };
         if state.run_quota().is_empty() && workspace.limits.max_running.is_none() {

@@ -3,7 +3,7 @@
 use crate::admission::Admission;
 use crate::environment::find_registered;
 use crate::error::AdmissionError;
-use crate::pool_preparation::{NodeOrigin, PoolPreparation};
+use crate::pool_preparation::{PoolOrigin, PoolPreparation};
 use crate::target_pool::target_pool;
 use serde_json::json;
 use tidegate_scheduler::State;
@@ -39,8 +39,8 @@ impl Admission {
         };
         let pool = match target_pool(state, workspace, pool) {
             Some((id, _)) => PoolPreparation::of(state, id).map_err(AdmissionError::internal)?,
-            None if self.controller.accounts().is_empty() => PoolPreparation::serverless(NodeOrigin::Local),
-            None => PoolPreparation::serverless(NodeOrigin::Rented),
+            None if self.controller.accounts().is_empty() => PoolPreparation::serverless(PoolOrigin::Local),
+            None => PoolPreparation::serverless(PoolOrigin::Rented),
         };
 
         // Both settings were off by default.
@@ -56,14 +56,14 @@ impl Admission {
     }
 
     /// Local nodes and rented VMs installed Python packages without any setting.
-    fn was_built_by_default(&self, environment: &EnvironmentRef, origin: NodeOrigin) -> bool {
+    fn was_built_by_default(&self, environment: &EnvironmentRef, origin: PoolOrigin) -> bool {
         let Some(definition) = environment.definition() else { return false };
         let has_installer = match origin {
-            NodeOrigin::Local => {
+            PoolOrigin::Local => {
                 definition.tags.contains_key(VENV_TAG) || (self.config.local_tools)().overlaps(BuildTools::UV)
             }
-            NodeOrigin::Rented => true,
-            NodeOrigin::Joined => false,
+            PoolOrigin::Rented => true,
+            PoolOrigin::Joined => false,
         };
         has_installer && !definition.has_image() && definition.choose_installer() != BuildTools::CONDA
     }
