@@ -80,7 +80,7 @@ fn scripts_and_jobs_run_on_the_machines_that_their_constraints_select() -> Resul
         ("--gres=gpu:h100:1", "but 0 suit"),
         ("--exclude=old,gone", "--exclude names gone"),
         ("-G1 --constraint=a100|h100", "`h100`"),
-        ("--nodelist=new --constraint=v100", "Requested node configuration"),
+        ("--nodelist=new --constraint=v100", "all features of its --constraint"),
     ] {
         let refused = run(&format!("sbatch {options} job.sbatch"))?.ended_with(1)?;
         assert!(refused.stderr.contains(reason), "{options}: {refused}");
