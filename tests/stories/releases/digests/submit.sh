@@ -31,7 +31,7 @@ tidegate: {hold: true, retries: 2, on_disconnect: continue, keep_files: 1MiB, ar
 command: echo {inputs.rate}
 compute: azureml:cpu
 code: code
-inputs: {rate: 0.00001, whole: 1.0, wrapped: {value: 3}, flag: true}
+inputs: {rate: !!float '0.00001', whole: 1.0, wrapped: {value: 3}, flag: true}
 environment_variables: {Z: 1, A: text}
 resources: {cpus: 1, memory: 100MiB}
 identity: {type: managed}
@@ -83,7 +83,7 @@ jobs:
     display_name: Tuning
     inputs: {text: '${{parent.jobs.write.outputs.text}}'}
     sampling_algorithm: grid
-    search_space: {x: {type: choice, values: [1, 0.00001, 'of ${{name}}', {a: 1}]}}
+    search_space: {x: {type: choice, values: [1, !!float '0.00001', 'of ${{name}}', {a: 1}]}}
     trial: {command: 'echo ${{search_space.x}}'}
 END
 
