@@ -48,7 +48,7 @@ async fn a_run_survives_its_agent_and_the_next_agent_takes_over() {
         node.controller.files(&first.artifacts.default.unwrap()),
         [("outputs/x".into(), "x\n".into())]
     );
-    assert!(first.notes().contains("not mapped"), "the first agent's notes are lost: {}", first.notes());
+    assert_eq!(first.artifacts.environment, "the host's own programs", "the first agent's record is lost");
     assert_eq!(lines(&node.path("count")), 1);
     node.controller.acknowledge(1).await;
     until("their directories are gone", || !node.attempt(1).exists() && !node.attempt(2).exists()).await;
