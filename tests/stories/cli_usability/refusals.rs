@@ -42,7 +42,7 @@ fn a_job_that_would_go_wrong_or_leak_is_refused() -> Result<()> {
         "submit --dry-run -- 'echo ${TIDEGATE_OWN_SETTING:-}'",
         "submit --dry-run job.yml --input more=new --set 'command=ls ${{inputs.more}}'",
         "submit --dry-run --nodes 2 --cpus 1 --env PET_NNODES=1 -- torchrun train.py",
-        "sweep --dry-run --count 2 -- echo '{log:1.1..2.5}'",
+        "sweep --dry-run --trials 2 -- echo '{log:1.1..2.5}'",
     ] {
         run_stdout(&cluster, &format!("tidegate {typed}"))?;
     }
