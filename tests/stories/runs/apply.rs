@@ -62,6 +62,7 @@ fn apply_adds_versions_in_order_and_detects_a_job_whose_latest_version_moved() -
     let cluster = TestCluster::up()?;
     let write = |name: &str, text: &str| cluster.home().write(&format!("lab/{name}"), text).map(drop);
     let folder = cluster.home().path().join("lab").display().to_string();
+    cluster.map_environments(&["python"])?;
     let environment = |version: &str| format!("{{name: py, version: {version}, image: python}}");
     write("a.yml", &environment("1.10"))?;
     write("b.yml", &environment("1.9"))?;

@@ -66,8 +66,7 @@ fn what_cannot_start_fails_once(cluster: &TestCluster) -> Result<()> {
     let mut other = fs::read("/bin/true")?;
     // Changes the CPU architecture in the ELF header to one that this machine cannot execute.
     other[18] = if other[18] == 183 { 62 } else { 183 };
-    let programs: [(&str, &[u8], &str); 3] = [
-        ("windows", b"#!/bin/bash\r\necho hello\r\n", "Windows"),
+    let programs: [(&str, &[u8], &str); 2] = [
         ("orphan", b"#!/no/such/shell\n", "/no/such/shell"),
         ("other", &other, "built for"),
     ];

@@ -62,7 +62,7 @@ fn commands_without_a_number_take_turns_on_one_gpu_and_other_runs_see_none() -> 
     }
 
     let gate = driver.path().join("gate");
-    let child = format!("tidegate submit --stream -- '{SEES}'");
+    let child = format!("tidegate submit --set parent_job_name=$TIDEGATE_RUN --stream -- '{SEES}'");
     let parent = format!("{SEES}; {child}; until test -e {}; do sleep 0.05; done", gate.display());
     cluster.tidegate(["submit", &cluster.job(&job(&parent, ""))?, "--name", "first"])?.succeeded()?;
     let log = |name| Ok(cluster.tidegate(["run", "logs", name])?.stdout);

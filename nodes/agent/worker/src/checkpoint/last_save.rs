@@ -154,7 +154,7 @@ impl CheckpointSaver {
         self.warn_of_unused_directory(&listing.stamps);
         // The listing has replaced the bytes of a name that is not UTF-8, so no file has the listed name.
         let has_unstorable_name = listing.stamps.iter().any(|(path, stamp)| {
-            stamp.is_file()
+            stamp.kind == StampKind::Unsupported
                 && path.contains(char::REPLACEMENT_CHARACTER)
                 && !self.ledger.resolve(&self.folder, path).exists()
         });

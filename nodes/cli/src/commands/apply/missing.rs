@@ -49,7 +49,8 @@ impl RefusedRequest<'_> {
             "no-data" | "place-not-allowed" => Some(AssetKind::DATASTORE.name),
             "unknown-pool" | "no-pool" | "never-fits" => Some(POOL),
             "unknown-run" => Some(RUN),
-            "unknown-asset" | "unknown-environment" => self.problem.action.as_ref()?["of"].as_str(),
+            "unknown-environment" => Some(AssetKind::ENVIRONMENT.name),
+            "unknown-asset" => self.problem.action.as_ref()?["of"].as_str(),
             _ => None,
         }
     }
