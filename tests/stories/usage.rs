@@ -77,7 +77,7 @@ fn runs_report_resource_usage_and_unused_allocations() -> Result<()> {
     let own = json!({"now": 700.0, "mean": 700.0, "peak": 700.0});
     assert_eq!(
         plain["gpus"],
-        json!([{"index": 2, "held": true, "shared": true, "memory_mib": own, "total_memory_mib": 40960}])
+        json!([{"index": 2, "shared": true, "memory_mib": own, "total_memory_mib": 40960}])
     );
     prints(&cluster, &["run", "show", "train"], &["GPU 1 load: now 2%, mean 2%", "8.0 GiB, of 40.0 GiB"])?;
     prints(&cluster, &["top"], &["train", "/2 GiB", "90% 2%  ", "8.5/80 GiB", "plain", "700 MiB/40 GiB"])?;

@@ -66,10 +66,8 @@ fn what_cannot_start_fails_once(cluster: &TestCluster) -> Result<()> {
     let mut other = fs::read("/bin/true")?;
     // Changes the CPU architecture in the ELF header to one that this machine cannot execute.
     other[18] = if other[18] == 183 { 62 } else { 183 };
-    let programs: [(&str, &[u8], &str); 2] = [
-        ("orphan", b"#!/no/such/shell\n", "/no/such/shell"),
-        ("other", &other, "built for"),
-    ];
+    let programs: [(&str, &[u8], &str); 2] =
+        [("orphan", b"#!/no/such/shell\n", "/no/such/shell"), ("other", &other, "built for")];
     for (name, content, expected) in programs {
         let program = cluster.home().write(&format!("{name}/program"), content)?;
         fs::set_permissions(&program, fs::Permissions::from_mode(0o755))?;

@@ -43,7 +43,7 @@ fn a_step_is_not_reused_if_its_data_changed_or_cannot_be_checked() -> Result<()>
     let lab = folders::lab("")?;
     run_stdout(&lab, "data register rows azureml://datastores/share/paths/set")?;
     let set = lab.home.path().join("allowed/set");
-    let command = format!("cd {}; test -e late || touch late", set.display());
+    let command = format!("cd {}; test -e ../quiet || touch late", set.display());
     let step = json!({"command": command, "compute": "two", "inputs": {"rows": {"path": "azureml:rows:1"}}});
     let job = json!({"type": "pipeline", "jobs": {"s": step}});
     complete(&lab, "a", &job)?;
@@ -53,6 +53,8 @@ fn a_step_is_not_reused_if_its_data_changed_or_cannot_be_checked() -> Result<()>
     );
     std::fs::remove_file(set.join("late"))?;
     explains(&lab, "b", &job, "its input `rows` changed during run a-s")?;
+    std::fs::remove_file(set.join("late"))?;
+    lab.home.write("allowed/quiet", "")?;
     complete(&lab, "c", &job)?;
     lab.home.write("allowed/set/a", "other\n")?;
     fails(&lab, ("d", "d-s"), &job, "the files of its input `rows` have changed since run c-s")?;
