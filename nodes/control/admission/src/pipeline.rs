@@ -137,9 +137,6 @@ impl Submissions<'_> {
             tokio::task::yield_now().await;
             check_names(&compiled, position, parent, &state)?;
             warnings.extend(warn_taken_versions(&compiled.plan.steps[position], parent, &state));
-            if compiled.plan.steps[position].sweep.is_some() {
-                separate_trials(&mut compiled.plan.steps[position].job);
-            }
             // Check the step under the parent's name. No run has that name yet, so no pins are reused from an earlier
             // submission.
             let request = CommandRequest {
@@ -151,13 +148,10 @@ impl Submissions<'_> {
                 )
             };
             let admitted = self.pin_and_check(request, true).await;
-            let AdmittedCommand { job, mut pinned, warnings: more } =
+            let AdmittedCommand { job, mut pinned, warnings: mut more } =
                 admitted.map_err(|error| in_step(&compiled, position, error))?;
-            for output in
-                compiled.plan.steps[position].models.iter().filter_map(|model| model.output.as_ref())
-            {
-                self.check_registered_output(&pinned, output, &parent.name)?;
-            }
+            let overwrites = self.check_step_outputs(&compiled.plan.steps[position], &pinned, &parent.name);
+            more.extend(overwrites.map_err(|error| in_step(&compiled, position, error))?);
             warnings.extend(cost_is_not_counted(&compiled.plan.steps[position], &job, &state));
             keep_chosen_pool(&state, &job, &mut pinned);
             let key = if job.pool.is_some() { "job.compute" } else { "job" };
@@ -169,13 +163,32 @@ impl Submissions<'_> {
                 pinned.tidegate = step.job.tidegate.clone();
             }
             step.job = *pinned;
-            if step.sweep.is_none() {
+            if step.sweep.is_some() {
+                separate_trials(&mut step.job);
+            } else {
                 name_remote_outputs(step, &parent.name);
             }
             let new: Vec<String> = more.into_iter().filter(|warning| !warnings.contains(warning)).collect();
             warnings.extend(new);
         }
         Ok((compiled.plan, warnings))
+    }
+
+    /// Checks that the outputs of `step`, whose job is `pinned`, replace no results. Returns warnings.
+    fn check_step_outputs(
+        &self,
+        step: &PlannedStep,
+        pinned: &CommandJob,
+        parent: &str,
+    ) -> Result<Vec<String>, AdmissionError> {
+        // Each trial gets a directory of its own.
+        if step.sweep.is_some() {
+            return Ok(Vec::new());
+        }
+        for output in step.models.iter().filter_map(|model| model.output.as_ref()) {
+            self.check_registered_output(pinned, output, parent)?;
+        }
+        self.check_overwrites(pinned, parent, step.job.tidegate.array.is_some())
     }
 }
 

@@ -236,9 +236,11 @@ impl<'a> Submissions<'a> {
         let mut warnings = Vec::new();
         if job_paths::may_have_data(&request.job) {
             warnings = Box::pin(job_paths::pin(admission, request, &mut earlier, uploader, is_step)).await?;
-            let is_array =
-                request.count.is_some_and(|count| count > 1) || request.job.tidegate.array.is_some();
-            warnings.extend(self.check_overwrites(&request.job, &request.name, is_array)?);
+            if !is_step {
+                let is_array =
+                    request.count.is_some_and(|count| count > 1) || request.job.tidegate.array.is_some();
+                warnings.extend(self.check_overwrites(&request.job, &request.name, is_array)?);
+            }
         }
         warnings.extend(self.check_notifications(&mut request.job, is_step).await?);
         warnings.extend(self.refuse_if_new("job.environment", find_exposed_password(&request.job))?);

@@ -52,7 +52,7 @@ impl Submissions<'_> {
     }
 
     /// Checks that the outputs of the pinned `job` of the run `run` replace no results. Returns warnings.
-    pub(super) fn check_overwrites(
+    pub(crate) fn check_overwrites(
         &self,
         job: &CommandJob,
         run: &str,
