@@ -58,7 +58,9 @@ def ml(tmp_path_factory: pytest.TempPathFactory) -> Iterator[MLClient]:
     os.environ.update(HOME=str(home), no_proxy="*")
     (home / "empty/bin").mkdir(parents=True)
     allowed = f'datastores.allow = [{{hosts = ["a.blob.invalid"], folders = ["{home.parent}"]}}]'
-    mapped = "".join(f'environments."{name}".venv = "empty"\n' for name in ["AzureML-sklearn-1.5", "sklearn-1.5", "python", "automl"])
+    mapped = "".join(
+        f'environments."{name}".venv = "empty"\n' for name in ["AzureML-sklearn-1.5", "sklearn-1.5", "python", "automl"]
+    )
     config = write(f"{home}/server.toml", f"http.tls = true\n{allowed}\n{mapped}")
     up = [tidegate.program(), "up", "-o", "json", "--http=127.0.0.1:0", "--on-sigterm=stop", "--config", config]
     with subprocess.Popen(up, stdout=subprocess.PIPE) as server:

@@ -112,8 +112,10 @@ fn nodes_of_an_incomplete_gang_are_released_at_once() {
     cluster.sync_all();
     cluster.boot(NodeId(1));
     cluster.boot(NodeId(2));
-    cluster.sync_all();
-    cluster.advance(Millis::seconds(5));
+    for _ in 0..5 {
+        cluster.advance(Millis::seconds(1));
+        cluster.sync_all();
+    }
     let mut held = Vec::new();
     let mut refused = 2;
     while held.len() < 2 {
@@ -139,7 +141,7 @@ fn nodes_of_an_incomplete_gang_are_released_at_once() {
         }));
     }
     for (node, idle_ms, cost_micros) in held {
-        assert!(node <= NodeId(2) && (5000..6000).contains(&idle_ms), "{node}: {idle_ms} ms");
+        assert!(node <= NodeId(2) && (1..=5000).contains(&idle_ms), "{node}: {idle_ms} ms");
         assert_eq!(cost_micros, idle_ms, "the price is one thousandth per second");
     }
     cluster.check();

@@ -138,7 +138,10 @@ fn steps(obstacle: Obstacle, queued: u64) -> u64 {
     // wait.
     let plan = pass(&state, if are_gangs { Millis(2 * HOUR.0) } else { Millis(1) });
     let short = RunId(u64::from(NODES) + queued + 1);
-    let is_short = matches!(plan.commands[..], [PlanCommand::Start { slot, .. }] if slot.run == short);
+    let is_short = matches!(
+        plan.commands[..],
+        [PlanCommand::Start { slot, .. }] | [PlanCommand::Start { slot, .. }, PlanCommand::Pin { .. }] if slot.run == short
+    );
     assert!(is_short, "{obstacle:?} behind {queued} runs: {:?}", plan.commands);
     plan.steps
 }

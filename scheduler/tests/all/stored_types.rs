@@ -35,7 +35,7 @@ use tidegate_scheduler::state::webhooks::BackOffSubject;
 use tidegate_scheduler::{Outcome, Refusal, State};
 
 /// Enums that cannot be traced by their type, because they are private or in the standard library.
-const UNSEEN: [&str; 2] = ["Result", "Scope"];
+const UNSEEN: [&str; 3] = ["Result", "Scope", "GpuSupply"];
 
 fn trace_stored_types() -> Registry {
     let mut tracer = Tracer::new(TracerConfig::default().is_human_readable(false));

@@ -24,7 +24,7 @@ impl BuildTools {
     pub const CONDA: BuildTools = BuildTools(8);
     /// Any engine that fetches and builds images.
     pub const CONTAINERS: BuildTools = BuildTools(16);
-    /// Every tool.
+    /// The set of all tools.
     pub const ALL: BuildTools = BuildTools(31);
 
     /// Each tool with the programs that provide it.

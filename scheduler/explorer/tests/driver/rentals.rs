@@ -224,6 +224,17 @@ impl CaseDriver<'_> {
         let now = self.cluster.now;
         for (node, rental) in self.rentals.iter_mut().enumerate() {
             let Some(rental) = rental else { continue };
+
+            // A run without slack before its deadline does not wait for a spot VM that boots.
+            let pool = self.cluster.nodes[node].pool;
+            let has_left = |run: usize| {
+                let job = self.cluster.job(run);
+                job.deadline.is_some() && job.home == pool && self.cluster.runs[run].pool != pool
+            };
+            if (0..self.cluster.runs.len()).any(has_left) {
+                rental.owes_start = false;
+            }
+
             if self.cluster.units.iter().any(|unit| unit.gpus().overlaps(GpuSet::all_of(node))) {
                 *rental = TinyRental { phase: RentalPhase::Busy, owes_start: false };
             } else if rental.phase == RentalPhase::Busy {

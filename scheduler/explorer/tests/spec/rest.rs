@@ -166,11 +166,12 @@ impl TinyCluster {
         })
     }
 
-    /// Returns whether an elastic run of `pool` may grow at its next checkpoint, for which the pool rents and keeps VMs.
+    /// Returns whether a run of `pool` may grow or yield at its next checkpoint, for which the pool rents and keeps VMs.
     pub(crate) fn awaits_save(&self, pool: usize) -> bool {
         self.units.iter().any(|unit| {
             let run = &self.runs[unit.run];
-            run.pool == pool && run.has_checkpoint && unit.size() < run.job.max_size
+            let may_change = unit.size() < run.job.max_size || self.pools[pool].yield_after.is_some();
+            run.pool == pool && run.has_checkpoint && may_change
         })
     }
 

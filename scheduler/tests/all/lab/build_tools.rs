@@ -33,7 +33,11 @@ fn a_run_waits_for_a_machine_that_can_build_and_holds_up_nobody() {
     submit(&mut cluster, build_job_with("first", BuildTools::CONTAINERS));
     submit(&mut cluster, build_job_with("second", BuildTools::CONTAINERS));
     assert_eq!([list_nodes(&cluster, "first"), list_nodes(&cluster, "second")], [vec![3], vec![]]);
-    assert_reason(&cluster, "second", "an operator can install podman or docker on m1, m2");
+    assert_reason(
+        &cluster,
+        "second",
+        "it waits for a machine that can build its environment; an operator can install podman or docker on m1, m2",
+    );
 
     submit(&mut cluster, build_job_with("packages", BuildTools::PIP));
     assert_eq!(list_nodes(&cluster, "packages"), [1]);

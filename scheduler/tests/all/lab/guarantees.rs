@@ -214,7 +214,8 @@ fn a_guarantee_of_vcpus_holds_beside_one_of_gpus() {
         ("nlp", Some("nlp"), 0, "owner"),
         ("vision", Some("nlp"), 0, "owner"),
         ("nlp", Some("guests"), 4000, "guest"),
-        ("nlp", None, 4000, "guest"),
+        // A guaranteed GPU comes with its share of the node.
+        ("nlp", None, 4000, "owner"),
     ] {
         let mut cluster = create_lab(&[(4, A100)]);
         guarantee(&mut cluster, gpu_owner, 4);

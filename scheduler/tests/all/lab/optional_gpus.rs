@@ -124,7 +124,7 @@ fn the_children_of_two_parents_do_not_wait_for_each_others_parent() {
 fn a_quota_on_gpus_is_not_spent_on_one_that_was_not_requested() {
     let mut cluster = create_machine(1);
     let key = RunQuotaKey::new("default", QuotaUnit::Gpus, QuotaHolder::EachUser);
-    let change = RunQuotaChange::new(key, Some(Allowance::limited(1)));
+    let change = RunQuotaChange::new(key, Some(Allowance::capped(1)));
     cluster.execute(ClientCommand::SetRunQuota(Box::new(change))).unwrap();
     cluster.submit(build_command("command"));
     assert_eq!(count_gpus(&cluster, "command"), [0]);

@@ -25,7 +25,9 @@ fn a_run_keeps_the_environment_version_that_it_was_submitted_with() {
     let before = json!({"job": {"command": "true", "environment": "azureml:py"}});
     assert_eq!(server.post("/runs", &before).problem(), "unknown-environment");
     // No node needs an engine for a mapped image.
-    server.configure("environments.py", json!({"venv": "/srv/py"}));
+    for image in ["a", "b", "c"] {
+        server.configure(&format!("environments.{image}"), json!({"venv": "/srv/py"}));
+    }
     let versions = [(None, "a"), (None, "a"), (None, "b"), (Some("1"), "a")]
         .map(|(version, image)| put(&server, version, image))
         .map(|(status, view)| (status, view["version"].as_str().unwrap().to_owned()));

@@ -93,9 +93,8 @@ fn a_job_shrinks_at_its_next_checkpoint_and_each_restart_costs_its_time() {
 #[test]
 fn an_elastic_job_uses_the_remaining_nodes_after_an_eviction() {
     // Both jobs have checkpointed 4 x 90 minutes. The elastic job then continues on three nodes from minute 101.
-    let [work, idle] = round_to_minutes(&measure_on_spot(None, &[(100, 3)]));
-    // The pool periodically releases the three idle nodes of the fixed-size job, and rents them again.
-    assert!(work == 360.0 && (100.0..=300.0).contains(&idle), "{work} minutes of work, and {idle} idle ones");
+    // The pool releases the three nodes of the fixed-size job as soon as the fourth is refused.
+    assert_eq!(round_to_minutes(&measure_on_spot(None, &[(100, 3)])), [360.0, 0.0]);
     let elastic = measure_on_spot(Some(ElasticRange::new(2, 4)), &[(100, 3)]);
     assert_eq!(round_to_minutes(&elastic), [360.0 + 3.0 * 99.0, 0.0]);
     assert_eq!(elastic[&Figure::Resizes], 1.0);
