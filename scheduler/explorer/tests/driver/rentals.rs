@@ -225,11 +225,14 @@ impl CaseDriver<'_> {
         for (node, rental) in self.rentals.iter_mut().enumerate() {
             let Some(rental) = rental else { continue };
 
-            // A run without slack before its deadline does not wait for a spot VM that boots.
+            // A run without slack before its deadline does not wait for a spot VM that boots. A move may also take
+            // the workspace's last slots from a single run, whose rental holds no claim.
             let pool = self.cluster.nodes[node].pool;
             let has_left = |run: usize| {
                 let job = self.cluster.job(run);
-                job.deadline.is_some() && job.home == pool && self.cluster.runs[run].pool != pool
+                (job.deadline.is_some() || self.cluster.max_running.is_some())
+                    && job.home == pool
+                    && self.cluster.runs[run].pool != pool
             };
             if (0..self.cluster.runs.len()).any(has_left) {
                 rental.owes_start = false;
