@@ -22,7 +22,7 @@ static END: [u8; 1024] = [0; 1024];
 
 /// Returns all files of a home as a tar archive, below the directory `home`.
 #[utoipa::path(operation_id = "get_home_archive", tag = "homes", params(HomeQuery, WorkspaceQuery), responses(
-    (status = 200, description = "The archive.", body = crate::routes::parameters::Bytes, content_type = "application/x-tar"),
+    (status = 200, description = "The archive.", body = crate::routes::parameters::Bytes, content_type = "application/octet-stream"),
 ))]
 #[get("/api/v1/home/archive")]
 pub(crate) async fn get(
@@ -39,7 +39,7 @@ pub(crate) async fn get(
         .then(move |(entry, time)| stream_entry(app.clone(), entry, time))
         .try_flatten()
         .chain(stream::iter([Ok(Bytes::from_static(&END))]));
-    Ok(HttpResponse::Ok().content_type("application/x-tar").streaming(body))
+    Ok(HttpResponse::Ok().content_type("application/octet-stream").streaming(body))
 }
 
 async fn stream_entry(
