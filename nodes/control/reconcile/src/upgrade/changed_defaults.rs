@@ -189,7 +189,8 @@ impl StoredCommand {
 
             // A step's own keys go before those of its component or trial.
             let parts = [&job["component"], &job["trial"], job].into_iter().filter_map(Value::as_object);
-            let keys = Value::Object(parts.cloned().flatten().collect());
+            let keys =
+                Value::Object(parts.flatten().map(|(key, value)| (key.clone(), value.clone())).collect());
             found.push(StoredCommand { keys, is_beside_own_gpus });
         }
         found
