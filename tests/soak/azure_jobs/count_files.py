@@ -179,6 +179,8 @@ def main() -> None:
     threading.Thread(target=web.serve_forever, daemon=True).start()
     address = f"127.0.0.1:{web.server_port}"
     mirrors = "".join(f"'{host}.blob.core.windows.net/' = 'http://{address}/'\n" for host in HOSTS)
+    # The conda file on this image has no name by which it could be mapped.
+    mirrors += "'mcr.microsoft.com/mmlspark/' = 'localhost/'\n"
     mirrors += "'wasbs://nyctlc@azureopendatastorage.blob.core.windows.net/yellow' = './web'"
     write(Path("empty/bin/none"))
     # Jobs on hold and drained deployments build nothing, so any program can stand in for the tools.
