@@ -203,6 +203,12 @@ def public(client: tidegate.LocalServer) -> Iterator[Path]:
     if not jobs.exists():
         skipped(f"{jobs} is missing")
     client.put_pool("cpu-cluster", size="Standard_D2s_v3", max_instances=4)
+    # Unless they are mapped, the jobs' images would be fetched from Azure.
+    empty = Path("empty").resolve()
+    (empty / "bin").mkdir(parents=True)
+    for name in (REPOSITORY / "tests/stories/azure/environments.txt").read_text().split():
+        if name.startswith("conda:") or "openmpi" in name:
+            cli_output(client, "config", "set", f"environments.{name}", f"{{ venv = '{empty}' }}")
     yield jobs
     cli_output(client, "pool", "delete", "cpu-cluster")
 

@@ -165,7 +165,7 @@ def test_step_results_can_be_unpacked_and_changed_inputs_are_reported(client, fo
 
     for knob, lr, label in (1, 0.1, "a"), (2, 0.2, "${{b}}"):
         (folder / "knob.py").write_text(f"K = {knob}")
-        run = client.submit(job := parts([lr, label]))
+        run = client.submit(job := parts([lr, label]), reuse=True)
         assert run.result() == [repr((lr, label, 2.0, 1e-7, True)), knob]
     assert job._keys["outputs"]["result"]["name"] == "joined"
     (why,) = run.steps()["split"].details()["notes"]
