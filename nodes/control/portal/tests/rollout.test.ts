@@ -123,7 +123,7 @@ test("a new endpoint is what its command makes", async () => {
   };
   await compareWithCommands(await openSignedIn(cluster, "/endpoints"), sh, {
     reset:
-      "tidegate endpoint delete plain --yes || true; while tidegate deployment list | grep -q plain || tidegate list --state Running | grep -q plain; do sleep 0.1; done",
+      "tidegate endpoint delete plain --yes || true; while tidegate endpoint list | grep -q plain || tidegate deployment list | grep -q plain || tidegate list --state Running | grep -q plain; do sleep 0.1; done",
     path: "/models/times",
     button: "Deploy",
     fields: {
