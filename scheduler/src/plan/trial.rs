@@ -124,7 +124,7 @@ impl<'a> PlacementTrial<'a> {
         None
     }
 
-    /// Returns the places that the runs of `pool` leave for `demand` of the run `id`, whose turn comes after all of theirs.
+    /// Returns the places that the runs of `pool` leave for `demand` of the run `id`, which is placed after all of them.
     /// Nodes that are ready in the real cluster are preferred.
     pub(super) fn place_last(&mut self, pool: PoolId, id: RunId, demand: &Demand) -> Option<Vec<Place>> {
         let real = self.input.state;

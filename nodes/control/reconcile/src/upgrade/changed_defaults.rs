@@ -137,7 +137,7 @@ fn builds_more(subject: &Upgraded<'_>) -> bool {
     !is_stated && !matches!(**provider, ProviderSettings::Local(_))
 }
 
-/// Nobody else works on a rented VM.
+/// A rented VM runs no processes of other people.
 fn may_have_foreign_gpus(pool: &PoolSettings, provider: &ProviderSettings) -> bool {
     may_have_gpus(pool) && !matches!(provider, ProviderSettings::Rented(_))
 }
