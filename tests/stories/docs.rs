@@ -286,7 +286,6 @@ pages! {
     operate_users: "docs/operate/users.md",
     operate_waste: "docs/operate/waste.md",
     reference_access: "docs/reference/access.md",
-    reference_checkpoints: "docs/reference/checkpoints.md",
     reference_clouds: "docs/reference/clouds.md",
     reference_comparing: "docs/reference/comparing.md",
     reference_environments: "docs/reference/environments.md",
