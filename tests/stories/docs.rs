@@ -286,7 +286,7 @@ pages! {
     operate_users: "docs/operate/users.md",
     reference_access: "docs/reference/access.md",
     reference_clouds: "docs/reference/clouds.md",
-    reference_comparing: "docs/reference/comparing.md",
+    guides_experiments: "docs/guides/experiments.md",
     reference_exit_codes: "docs/reference/exit-codes.md",
     reference_gpu_models: "docs/reference/gpu-models.md",
     reference_job_files: "docs/reference/job-files.md",
