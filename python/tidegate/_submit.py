@@ -24,7 +24,11 @@ JobSource = os.PathLike[str] | str | Sequence[str] | Mapping[str, Any] | BuiltJo
 
 
 class SubmitOptions(TypedDict, total=False):
-    """The options of `tidegate submit`, which its help describes. `None` leaves one out."""
+    """The options of `tidegate submit`, which its help describes. `None` leaves one out, also in `env` and `require`.
+
+    `each` and `array` take a non-empty iterable, such as `range(1, 101)`. `nodes=range(2, 9)` asks for two to eight
+    nodes. As a number, `time` is in seconds, and `memory` in bytes, at least 1 MiB.
+    """
 
     name: str | None
     pool: str | None

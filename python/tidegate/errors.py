@@ -43,7 +43,7 @@ class InDoubt(Unreachable):
 
 
 class Refused(TidegateError):
-    """The server refused a request."""
+    """The server refused a request. `kind`, `status` and `problem` hold its response."""
 
     def __init__(self, message: str, problem: Problem | None = None) -> None:
         super().__init__(message)

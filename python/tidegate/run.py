@@ -44,6 +44,7 @@ class Run(HasCalls[Mode]):
     """A run of the cluster. It holds only the name: any process gets the same run by `client.run(name)`.
 
     `element` is an index of an array, or the rank of an instance. `attempt` counts from 1; the default is the latest.
+    Without `element`, `logs`, `follow` and `watch` show a single element of an array, and warn of that.
     """
 
     def __init__(self, mode: Mode, link: Link, name: str) -> None:

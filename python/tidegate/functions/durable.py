@@ -363,7 +363,7 @@ call_after_fork(lambda: _Watchers.__init__(_watchers))
 
 
 class CallMap(_Handle, Generic[T]):
-    """The calls of a `map`, which are the elements of one run. Iterating gives their results."""
+    """The calls of a `map`, which are the elements of one run. Iterating, indexing or slicing gives their results."""
 
     __module__ = "tidegate"
 

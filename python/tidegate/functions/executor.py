@@ -119,10 +119,10 @@ def check_executor_options(options: Mapping[str, object]) -> None:
 class Executor(concurrent.futures.Executor):
     """Executes calls in interpreters on the nodes of a pool. Each interpreter is a run, and takes one call at a time.
 
-    Interpreters start when calls wait, up to `max_workers`: by default as many as the pool can hold. One that has had no call for
-    `idle_timeout` seconds ends: by default 300, or 3 if other runs wait for the pool. With `echo`, what calls print is printed here.
-    Each executes `initializer(*initargs)` before its first call, and ends after `max_tasks_per_child` calls. The options say what
-    each interpreter needs.
+    Interpreters start when calls wait, up to `max_workers`: by default as many as the pool can hold, at most 128. One that has
+    had no call for `idle_timeout` seconds ends: by default 300, or 3 if other runs wait for the pool. With `echo`, what calls
+    print is printed here. Each executes `initializer(*initargs)` before its first call, and ends after `max_tasks_per_child`
+    calls. The options say what each interpreter needs.
     """
 
     # Pickled by this name, which on a node is that of `NodeExecutor`.

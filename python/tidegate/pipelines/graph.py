@@ -339,7 +339,25 @@ class Pipeline(Configurable):
 
 
 def pipeline(function: Callable[..., object] | None = None, /, **keys: Any) -> Any:
-    """Makes a function a `Pipeline`. `keys` are those of a pipeline file, such as `tags`, or of its `settings`."""
+    """Makes a function a `Pipeline`. `keys` are those of a pipeline file, such as `tags`, or of its `settings`.
+
+    When a function step is not reused, `run explain` reports what has changed under one of these names:
+
+    arg_NAME     An argument.
+    module_NAME  One of your modules, or a data file of its package.
+    settings     A value that the script has changed in a module.
+    imports      The random numbers or library settings with which a module was imported, or an entry of its caches.
+    local        Which of the files and environment variables that the step names exist on your machine.
+    packages     An installed package that the step imports, or one that this requires. They are read on your machine,
+                 for the interpreter in `python` if it exists there. With `environment`, its rules apply instead.
+    files        The size or time of a file that the step's arguments, variables or imported modules name by an absolute
+                 path, a pattern or the start of a path, or of a file in such a directory. Those of a function whose
+                 result the step gets count too.
+    function     The source code, a variable that it uses, an argument that is an object, a library setting, or a seed.
+    part_...     A large variable or argument.
+
+    Line numbers in the tracebacks of a step are relative to the start of its function.
+    """
     if function is None:
         return lambda function: pipeline(function, **keys)
     for key in {"default_compute", "continue_on_step_failure", "is_deterministic", "force_rerun"} & set(keys):
