@@ -290,7 +290,6 @@ pages! {
     reference_exit_codes: "docs/reference/exit-codes.md",
     reference_gpu_models: "docs/reference/gpu-models.md",
     reference_job_files: "docs/reference/job-files.md",
-    reference_kubernetes: "docs/reference/kubernetes.md",
     reference_local_server: "docs/reference/local-server.md",
     reference_machines: "docs/reference/machines.md",
     reference_outputs: "docs/reference/outputs.md",
