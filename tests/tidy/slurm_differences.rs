@@ -7,7 +7,7 @@ use crate::{refuse, tree};
 #[test]
 fn documented_slurm_differences_match_the_differing_test_cases() {
     let read = |path: &str| std::fs::read_to_string(tree::root().join(path)).unwrap();
-    let (reference, cases) = (read("docs/reference/slurm.md"), read("tests/soak/slurm/cases.txt"));
+    let (reference, cases) = (read("docs/migrate/slurm.md"), read("tests/soak/slurm/cases.txt"));
     let section = reference.split("\n## ").find(|section| section.starts_with("Differences")).unwrap();
     let rows = section.lines().filter_map(|line| line.strip_prefix("| ")?.split(" | ").next());
     let listed: BTreeSet<&str> = rows.skip(1).collect();
@@ -31,7 +31,7 @@ fn documented_slurm_differences_match_the_differing_test_cases() {
     offenders.extend(listed.difference(&shown).map(|row| format!("no case shows: {row}")));
     offenders.extend(shown.difference(&listed).map(|row| format!("the reference lacks: {row}")));
     refuse(
-        "the table of differences in docs/reference/slurm.md matches tests/soak/slurm/cases.txt",
+        "the table of differences in docs/migrate/slurm.md matches tests/soak/slurm/cases.txt",
         "Give each row a case whose `# Differs:` line is the row's first cell, and run `make soak-slurm`.",
         &offenders,
     );
