@@ -135,7 +135,7 @@ job_keys! {
         #[key(text(command), changes = Result)]
         pub command: String,
 
-        /// A directory or file to [upload](submit.md#code-upload). The command runs in a copy of it. The REST API takes
+        /// A directory or file to [upload](../guides/runs.md#code-upload). The command runs in a copy of it. The REST API takes
         /// the address of an uploaded directory, `tree:sha256-...`.
         #[key(text(code), changes = Result, default = "an empty directory")]
         pub code: Option<DataPath>,
@@ -148,7 +148,7 @@ job_keys! {
         #[key(output::OUTPUTS, changes = Result)]
         pub outputs: IndexMap<String, JobOutput>,
 
-        /// The [packages or image](environments.md#specifying-an-environment) to use.
+        /// The [packages or image](../guides/environments.md#specifying-an-environment) to use.
         #[key(environment::ENVIRONMENT, changes = Result, default = "the machine's own software")]
         pub environment: EnvironmentRef,
 

@@ -17,7 +17,7 @@ pub struct AccountSettings {
     /// The cloud's region. It cannot change while the account has VMs.
     pub(crate) region: Option<String>,
     /// The source of the account's credentials; see [clouds](./clouds.md#accounts) and
-    /// [Kubernetes](./kubernetes.md#provider-settings).
+    /// [Kubernetes](../operate/kubernetes.md#provider-settings).
     pub(crate) credentials: Option<Credentials>,
     /// Zones in order of preference; on Kubernetes, values of `topology.kubernetes.io/zone`. Default: any.
     #[serde(default)]

@@ -26,7 +26,7 @@ const FILE_MAX_BYTES: u64 = 1 << 20;
 #[derive(Debug, Clone, Default, Deserialize)]
 #[serde(deny_unknown_fields, default)]
 pub struct ServerConfig {
-    /// [Python environments](./environments.md#existing-environments), by the name or image that jobs use: `venv`,
+    /// [Python environments](../guides/environments.md#existing-environments), by the name or image that jobs use: `venv`,
     /// or `packages` and `python`.
     pub environments: BTreeMap<String, MappedEnvironment>,
     /// VM sizes in addition to the built-in catalogue.
@@ -39,7 +39,7 @@ pub struct ServerConfig {
     pub workers: WorkerSettings,
     /// Whether runs may use external addresses that have no entry in `mirrors`. Default: `true`.
     pub outside: Option<bool>,
-    /// [Local mirrors](./environments.md#mirrors) of images, conda channels and inputs, keyed by the address that jobs
+    /// [Local mirrors](../guides/environments.md#mirrors) of images, conda channels and inputs, keyed by the address that jobs
     /// use.
     pub mirrors: BTreeMap<String, String>,
     pub preparation: PreparationTable,
@@ -127,9 +127,9 @@ pub struct LogSettings {
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields, default)]
 pub struct HomeSettings {
-    /// The size of a [home](./homes.md), in MiB, above which no new session starts in it; 0 means no limit. Default: 10240.
+    /// The size of a [home](../guides/home.md), in MiB, above which no new session starts in it; 0 means no limit. Default: 10240.
     pub limit_mib: Option<u64>,
-    /// Whether the sessions of people who have a Unix user work in [its home directory](./homes.md#unix-homes), which all
+    /// Whether the sessions of people who have a Unix user work in [its home directory](../guides/home.md#unix-homes), which all
     /// machines must share. Default: `false`.
     pub unix: Option<bool>,
 }

@@ -42,18 +42,18 @@ job_keys! {
     #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize)]
     #[keys(schema = "JobSettings", read_only = REMOVED_KEYS)]
     pub struct TidegateSettings {
-        /// How many times to [retry](checkpoints.md#retries) a failed command, on a different node if one is free.
+        /// How many times to [retry](../guides/checkpoints.md#retries) a failed command, on a different node if one is free.
         /// Evictions and lost nodes do not use up retries.
         #[key(between(0, 1000), changes = Run, default = "0")]
         pub retries: u32,
 
         /// Whether the command keeps running or is stopped after 3 s when its node cannot reach a controller. If unset,
-        /// it is [frozen](checkpoints.md#disconnected-nodes) on a joined machine or rented VM, and keeps running elsewhere.
+        /// it is [frozen](../guides/checkpoints.md#disconnected-nodes) on a joined machine or rented VM, and keeps running elsewhere.
         #[key(ON_DISCONNECT, changes = Run)]
         pub on_disconnect: Option<OnDisconnect>,
 
         /// The seconds between SIGTERM and SIGKILL when the run is stopped.
-        #[key(GRACE_PERIOD, changes = Run, default = "30 seconds, or [what an eviction allows](checkpoints.md#the-eviction-notice)")]
+        #[key(GRACE_PERIOD, changes = Run, default = "30 seconds, or [what an eviction allows](../guides/checkpoints.md#the-eviction-notice)")]
         pub grace_period: Option<u32>,
 
         /// A run with a higher number comes earlier in the [queue](scheduling.md#queue-order).
@@ -104,17 +104,17 @@ job_keys! {
         #[key(BOOLEAN, changes = Result, default = "`false`")]
         pub own_mpirun: Option<bool>,
 
-        /// Makes the run an [array](submit.md#arrays), with indices such as `1-100` or `1,5,10-50:10`, or with a list of
+        /// Makes the run an [array](../guides/runs.md#arrays), with indices such as `1-100` or `1,5,10-50:10`, or with a list of
         /// values.
         #[key(ARRAY, changes = Result, not_compared)]
         pub array: Option<ArrayElements>,
 
-        /// Set by [`continue`](saves.md#continuing-with-a-change): the array of which `array` names some indices. Elements
+        /// Set by [`continue`](../guides/continue.md#continuing-with-a-change): the array of which `array` names some indices. Elements
         /// get their values and the number of elements from it.
         #[key(ARRAY, changes = Result)]
         pub whole_array: Option<ArrayElements>,
 
-        /// Treats the command as a [Slurm batch script](slurm.md), with `srun` and the `SLURM_*` variables.
+        /// Treats the command as a [Slurm batch script](../migrate/slurm.md), with `srun` and the `SLURM_*` variables.
         #[key(SLURM, changes = Result)]
         pub slurm: Option<Box<SlurmSettings>>,
 
@@ -187,7 +187,7 @@ job_keys! {
         #[key(text(parse_gpu_variable), changes = Run, default = "the pool's, or all three")]
         pub gpu_variable: Option<String>,
 
-        /// A [shell script](environments.md#preparation) to run on each node before the command.
+        /// A [shell script](../guides/environments.md#preparation) to run on each node before the command.
         #[key(text(|field| field.name("a shell script")), changes = Result)]
         pub prepare: Option<String>,
 
@@ -195,12 +195,12 @@ job_keys! {
         #[key(DURATION_OR_ZERO, changes = Run, default = "2 hours, or `limits.timeout` if that is longer")]
         pub prepare_timeout: Option<u64>,
 
-        /// The most that is stored of the [working directory](run-files.md), apart from the checkpoint directory,
+        /// The most that is stored of the [working directory](../guides/project-results.md), apart from the checkpoint directory,
         /// `outputs/` and `logs/`. A run that ends with more fails with exit code 74.
         #[key(SIZE, changes = KeptFiles, default = "`10Gi`")]
         pub keep_files: Option<MemorySize>,
 
-        /// Files and directories of the [working directory](run-files.md) that are neither stored nor restored, such as
+        /// Files and directories of the [working directory](../guides/project-results.md) that are neither stored nor restored, such as
         /// `[data/unpacked]`. These are relative paths, not patterns.
         #[key(workdir::SCRATCH, changes = Result, protocol = 11)]
         pub scratch: Vec<String>,
@@ -209,7 +209,7 @@ job_keys! {
         #[key(workdir::RESTART, changes = Result, protocol = 11, default = "`restore`")]
         pub restart: Option<RestartMode>,
 
-        /// Arguments that the command gets [only if the attempt has a save](checkpoints.md#arguments-for-restarts), such as
+        /// Arguments that the command gets [only if the attempt has a save](../guides/checkpoints.md#arguments-for-restarts), such as
         /// `--resume ${{save}}`.
         #[key(TEXT, changes = Result, protocol = 11)]
         pub on_resume: Option<String>,
@@ -218,7 +218,7 @@ job_keys! {
         #[key(text(workdir::parse_save_pattern), changes = Result, protocol = 11, default = "inferred from their names")]
         pub save_pattern: Option<String>,
 
-        /// Set by [`submit --from-checkpoint`](checkpoints.md#after-a-run-ends): the checkpoint from which each element
+        /// Set by [`submit --from-checkpoint`](../guides/continue.md#forks): the checkpoint from which each element
         /// resumes, as `tree:sha256-...`, or an empty string for none. A single entry applies to all elements.
         #[key(CHECKPOINTS, changes = Result)]
         pub checkpoints: Vec<String>,
@@ -234,24 +234,24 @@ job_keys! {
         pub mounts: IndexMap<String, MountRequest>,
 
         /// A relative path of the project, such as `checkpoints`, that is the run's
-        /// [checkpoint directory](run-files.md#the-checkpoint).
+        /// [checkpoint directory](../guides/project-results.md#the-checkpoint).
         #[key(text(parse_checkpoint_dir), changes = Result, default = "outside the project")]
         pub checkpoint_dir: Option<String>,
 
-        /// The URI of a [datastore directory for the run's checkpoints](checkpoints.md#checkpoints-in-a-datastore).
+        /// The URI of a [datastore directory for the run's checkpoints](../guides/checkpoints.md#checkpoints-in-a-datastore).
         #[key(TEXT, changes = Result, default = "the pool's")]
         pub checkpoint_store: Option<String>,
 
-        /// Gives all instances [one checkpoint directory](checkpoints.md#a-shared-directory) in the `checkpoint_store`, which
+        /// Gives all instances [one checkpoint directory](../guides/checkpoints.md#a-shared-directory) in the `checkpoint_store`, which
         /// must be a directory that all nodes have mounted.
         #[key(BOOLEAN, changes = Result, default = "`false`")]
         pub checkpoint_shared: Option<bool>,
 
-        /// How many [saves](saves.md#listing-and-choosing-saves) are kept, also after the run has completed.
+        /// How many [saves](../guides/continue.md#listing-and-choosing-saves) are kept, also after the run has completed.
         #[key(between(1, 20), changes = Run, default = "2, and 1 after a success")]
         pub keep_saves: Option<u32>,
 
-        /// Whether a session works in its owner's lasting [home](homes.md).
+        /// Whether a session works in its owner's lasting [home](../guides/home.md).
         #[key(BOOLEAN, changes = Result, default = "`true` for a session that does not start from a checkpoint")]
         pub home: Option<bool>,
 
@@ -272,12 +272,12 @@ job_keys! {
         #[key(map::<StallRuleSpec>(), changes = Run, default = "the pool's")]
         pub on_idle_gpus: Option<StallRuleSpec>,
 
-        /// Makes inputs [appear in the working directory](submit.md#including-files), as `--include` does. It maps the name
+        /// Makes inputs [appear in the working directory](../guides/runs.md#including-files), as `--include` does. It maps the name
         /// of an input to a relative path, such as `{images: data/raw}`.
         #[key(INPUT_PATHS, changes = Result)]
         pub input_paths: IndexMap<String, String>,
 
-        /// Set by [`--include run:RUN`](run-files.md#in-another-run): files of the code or of `input_paths`
+        /// Set by [`--include run:RUN`](../guides/project-results.md#in-another-run): files of the code or of `input_paths`
         /// that are removed before the command starts. A directory is removed only if it is empty then.
         #[key(OMITTED_PATHS, changes = Result)]
         pub omit_paths: Vec<String>,

@@ -37,7 +37,7 @@ job_keys! {
         #[key(TEXT, changes = Result)]
         pub shm_size: Option<String>,
 
-        /// Options of `docker run` for a [container](environments.md#container-images).
+        /// Options of `docker run` for a [container](../guides/environments.md#container-images).
         #[key(DOCKER_ARGS, changes = Result)]
         pub docker_args: Option<DockerArgs>,
 

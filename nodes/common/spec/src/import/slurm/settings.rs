@@ -62,7 +62,7 @@ job_keys! {
         #[key(text(read_signal), changes = Result)]
         pub signal: Option<String>,
 
-        /// The [features](slurm.md#machines) that the machines must have, such as `a100|h100`.
+        /// The [features](../migrate/slurm.md#machines) that the machines must have, such as `a100|h100`.
         #[key(TEXT, changes = Result)]
         pub constraint: Option<String>,
 
