@@ -109,7 +109,10 @@ class TrackingCalls(HasCalls[Mode]):
 
     @call
     async def metrics_frame(self, *runs: str | Run[Any], keys: str | Iterable[str] = ()) -> "DataFrame":
-        """One row for every point of these runs. A job comes with its elements and nested runs."""
+        """One row for every point of these runs. A job comes with its elements and nested runs.
+
+        The columns are `run`, `name`, `metric`, `step`, `time`, `value` and `attempt`.
+        """
         pandas = _import_package("pandas")
         names = [run.name if isinstance(run, Run) else run for run in runs]
         if not names:
