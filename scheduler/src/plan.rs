@@ -85,8 +85,14 @@ pub(crate) fn plan_ahead(
         pass.plan_pool(id, index, &mut limits);
     }
 
-    // The pools' own runs get their nodes first. Runs from other pools get what is left.
+    // The requests still count a run that leaves now, so the next pass makes them again.
     let PlanningPass { mut plan, taken, mut requests, mut growth, candidates, .. } = pass;
+    if input.drain == DrainMode::No && moves::rescue_late_runs(input, index, &requests, &mut plan) {
+        plan.unfinished.extend(dirty);
+        return (plan, taken);
+    }
+
+    // The pools' own runs get their nodes first. Runs from other pools get what is left.
     scaling::rental_trials::drop_outdated(input, index, &mut growth, &mut requests, &plan);
     let vm_quota = quota::grant::grant(input, index, requests, &mut plan);
     if input.drain == DrainMode::No {
@@ -189,8 +195,9 @@ impl<'a> PlanningPass<'a> {
         if !give_notices(input, &bookings, plan) && !plan.unfinished.contains(&id) {
             let has_started = self.taken.len() > taken_before;
             let first_command = plan.commands.len();
-            let stage =
-                StopStage { view, unplaced: &unplaced, elastic, open, has_started, quota: &growth.quota };
+            let queues = (self.depth == PassDepth::Whole).then_some(queues);
+            let quota = &growth.quota;
+            let stage = StopStage { view, unplaced: &unplaced, queues, elastic, open, has_started, quota };
             let effects = stage.decide(plan);
             plan.mark_stops(id, first_command);
 
@@ -205,7 +212,7 @@ impl<'a> PlanningPass<'a> {
         }
         queue::overruns::record_overrun(view, plan);
 
-        let scaled = ScaledPool { id, pool, nodes, queues, growth: open };
+        let scaled = ScaledPool { id, pool, nodes, queues, elastic, growth: open };
         for request in scaling::scale::scale(input, scaled, &unplaced, plan) {
             if let Some(gang) = request.gang {
                 pay_claim(view, gang, &[], growth, limit);

@@ -28,6 +28,10 @@ const LEFT_TO_EXPLORER: &[Mutant] = &[
     Mutant::MoveToForeignPool,
 ];
 
+/// The allocator of the program. A simulation makes many small allocations.
+#[global_allocator]
+static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
+
 fn main() -> ExitCode {
     let mut args = std::env::args().skip(1);
     let number = |arg: Option<String>, default| arg.map_or(Ok(default), |arg| arg.parse::<u64>());

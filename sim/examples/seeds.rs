@@ -9,6 +9,10 @@ use std::process::ExitCode;
 use std::sync::mpsc::channel;
 use tidegate_sim::{FULL_SWEEP, SimulationOptions, Sweep, SweepTally};
 
+/// The allocator of the program. A simulation makes many small allocations.
+#[global_allocator]
+static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
+
 fn main() -> ExitCode {
     let numbers: Result<Vec<u64>, _> = std::env::args().skip(1).map(|argument| argument.parse()).collect();
     let Ok(&[seeds, first]) = numbers.as_deref() else {

@@ -16,7 +16,7 @@ use crate::spec::cluster::{CLUSTER_OWNER, TinyCluster};
 use crate::spec::finding::{BreachKind, PropertyBreach};
 use crate::spec::gpu_set::GpuSet;
 use crate::spec::rest::StartChance;
-use crate::spec::{HOUR, Seconds};
+use crate::spec::{COOLDOWN, HOUR, Seconds};
 pub(crate) use observation::TracedDecision;
 use rentals::{StockOut, TinyRental};
 use std::collections::{BTreeMap, BTreeSet};
@@ -269,6 +269,9 @@ impl<'a> CaseDriver<'a> {
                     continue;
                 }
                 return;
+            }
+            if commands.iter().any(|command| matches!(command, Command::Plan(PlanCommand::GiveWay { .. }))) {
+                self.cooldown_ends = self.cooldown_ends.max(self.cluster.now + COOLDOWN);
             }
             // No entry can come between a plan and its application here, so a refused start is the planner's fault.
             let planned: usize = commands.iter().map(count_attempts).sum();

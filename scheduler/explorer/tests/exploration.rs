@@ -16,6 +16,8 @@ const SAMPLES_PER_MISS: u64 = 10_000;
 const SAMPLES_PER_VICTIM: u64 = 100_000;
 /// Shrinking a case takes up to a few hundred plays, and one fault can fail thousands of cases.
 const MAX_REPORTS_PER_KIND: usize = 12;
+/// The number of failing cases of each gravity that a search lists as it finds them.
+const MAX_LISTED_CASES: u64 = 200;
 /// A case that never comes to rest has hundreds of decisions.
 const MAX_SHOWN_DECISIONS: usize = 60;
 
@@ -58,6 +60,19 @@ fn shrink_case(text: &str, selects: impl Fn(&PropertyBreach) -> bool) -> String 
     shrink(text, |text| ExploredCase::parse(text).is_ok_and(|case| play(&case).breaches.iter().any(&selects)))
 }
 
+/// Describes the minimal case that has the gravest breach of the case `text`, if that has any.
+pub(crate) fn describe_minimal(text: &str) -> Option<String> {
+    let worst = play_text(text).breaches.into_iter().min_by_key(PropertyBreach::rate)?;
+    Some(describe(&shrink_case(text, |breach| (breach.rate(), breach.kind) == (worst.rate(), worst.kind))))
+}
+
+/// Lists the cases of a file that has one on each line, with semicolons between its lines.
+pub(crate) fn list_short_cases(file: &str) -> impl Iterator<Item = String> {
+    file.lines()
+        .filter(|line| line.starts_with("pool") && line.contains(';'))
+        .map(|line| line.replace("; ", "\n"))
+}
+
 /// Plays `cases` and prints the counts. Panics with minimal cases if there is a fault, or if there are too many `misses`.
 pub(crate) fn assert_properties_hold_in(cases: impl Iterator<Item = String>, misses: GreedyMisses) {
     let start = Instant::now();
@@ -89,6 +104,14 @@ impl ExplorationTally {
         self.cases_with_hidden_starts += u64::from(result.has_hidden_start);
         for gravity in BTreeSet::from_iter(result.breaches.iter().map(PropertyBreach::rate)) {
             *self.failed.entry(gravity).or_default() += 1;
+        }
+
+        // A long search shows its failures at once, in the form that `fixed-faults.txt` and `CASE=` take.
+        if let Some(worst) = result.breaches.iter().min_by_key(|breach| breach.rate())
+            && self.count(worst.rate()) <= MAX_LISTED_CASES
+        {
+            let lines = Vec::from_iter(text.lines().map(str::trim));
+            println!("# {worst}\n{}", lines.join("; "));
         }
 
         for breach in result.breaches {

@@ -12,3 +12,7 @@ mod regressions;
 mod shrink;
 mod soak;
 mod spec;
+
+/// The search makes many small allocations.
+#[global_allocator]
+static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;

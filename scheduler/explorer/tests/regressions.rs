@@ -1,6 +1,6 @@
 //! Minimal cases that must satisfy all properties. The explorer prints new ones in this form.
 
-use crate::exploration::{describe, play_text};
+use crate::exploration::{describe, list_short_cases, play_text};
 
 fn assert_properties_hold(text: &str) {
     assert!(play_text(text).breaches.is_empty(), "\n{}", describe(text));
@@ -8,8 +8,7 @@ fn assert_properties_hold(text: &str) {
 
 #[test]
 fn the_properties_hold_in_the_cases_of_fixed_faults() {
-    let lines = include_str!("../fixed-faults.txt").lines();
-    let cases = lines.filter(|line| line.starts_with("pool")).map(|line| line.replace("; ", "\n"));
+    let cases = list_short_cases(include_str!("../fixed-faults.txt"));
     let failures: String =
         cases.filter(|text| !play_text(text).breaches.is_empty()).map(|text| describe(&text)).collect();
     assert!(failures.is_empty(), "\n{failures}");

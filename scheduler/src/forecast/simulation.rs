@@ -268,6 +268,9 @@ impl<O: DurationModel> Simulation<O> {
                 commands
                     .push(Command::Client { key: None, command: ClientCommand::ConfirmProgress { fence } });
             }
+            if let UpcomingEvent::Ready(node) = upcoming {
+                commands.extend(self.state().predict_gpu_report(node).map(Command::Observed));
+            }
             commands.extend(self.report(upcoming).map(Command::Observed));
         }
         commands

@@ -21,6 +21,8 @@ const MAX_IDLE_WAIT: Millis = Millis::seconds(3600);
 pub struct GrowthChance {
     /// The smallest size that is worth a restart.
     pub min_size: u32,
+    /// The smallest size that is still worth a restart once new nodes have booted.
+    pub(crate) min_rented_size: u32,
     /// Whether the run has just saved a checkpoint or has just started, so that it may be stopped now.
     pub is_fresh: bool,
     /// Whether the run will have another chance so soon that it should wait for nodes that are booting.
@@ -118,8 +120,10 @@ pub fn find_growth_chance(state: &State, id: RunId, now: Millis) -> Result<Growt
         is_fresh = true;
     }
 
+    let min_size = find_min_size(elastic, size, horizon, lost).ok_or(GrowthObstacle::NotWorthRestart)?;
     Ok(GrowthChance {
-        min_size: find_min_size(elastic, size, horizon, lost).ok_or(GrowthObstacle::NotWorthRestart)?,
+        min_size,
+        min_rented_size: min_size,
         is_fresh,
         waits_for_boots: interval <= lead,
         rent_from: due.since(lead),
@@ -146,6 +150,8 @@ fn find_early_chance(
         if at >= gathered {
             return None;
         }
+        // A horizon below the minimum is the run's expected end, which comes nearer.
+        let horizon = if horizon < MIN_HORIZON { horizon.since(at.since(now)) } else { horizon };
         let horizon = due.map_or(horizon, |due| horizon.min(due.since(at)));
         find_min_size(elastic, size, horizon, at.since(placed))
     };
@@ -154,10 +160,12 @@ fn find_early_chance(
     // Rent nodes now only if they boot in time for this chance to grow. Otherwise they would be idle until the next
     // chance.
     let boot = pool.usual_boot_time();
-    let waits_for_boots = find_size_at(now.after(boot)).is_some();
+    let size_after_boot = find_size_at(now.after(boot));
+    let waits_for_boots = size_after_boot.is_some();
     let next_rental = due.map_or(gathered, |due| due.since(find_rental_lead(pool)));
     Some(GrowthChance {
         min_size,
+        min_rented_size: size_after_boot.unwrap_or(min_size),
         is_fresh: true,
         waits_for_boots,
         rent_from: if waits_for_boots { placed } else { next_rental },

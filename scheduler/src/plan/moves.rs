@@ -11,12 +11,13 @@ pub(super) mod run_moves;
 use super::pass::{Plan, PlanInput};
 use super::placement::timeline::PoolInPass;
 use super::placement::unplaced::Unplaced;
+use super::scaling::node_request::NodeRequest;
 use super::scaling::pool_growth::Growth;
 use crate::ids::{PoolId, RunId};
 use crate::index::Index;
 use crate::state::quota::Quota;
 use fallback::Overflow;
-use run_moves::RunMoves;
+use run_moves::{MoveTarget, RunMoves};
 use std::collections::BTreeSet;
 
 /// The runs that placement has left waiting, and that may start elsewhere.
@@ -44,7 +45,35 @@ impl MoveCandidates {
     }
 }
 
-/// Decides all moves of a pass. `vm_quota` is the quota of VMs that the pools' own runs have left.
+/// Moves the runs that have no slack before their deadline to dedicated pools, and returns whether any has moved. Such a run
+/// waits for no low-priority VM, so this comes before the `requests` are granted, which would rent one for it.
+pub(super) fn rescue_late_runs(
+    input: &PlanInput<'_>,
+    index: &Index,
+    requests: &[NodeRequest],
+    plan: &mut Plan,
+) -> bool {
+    let late = deadlines::list_late_runs(input, index, requests);
+    if late.is_empty() {
+        return false;
+    }
+
+    let mut moves = RunMoves::new(input, index, input.state.quota().clone(), plan);
+    for (_, pool, _) in &late {
+        moves.leave_unsettled(*pool);
+    }
+    for (id, _, dedicated) in &late {
+        moves.move_run(*id, dedicated, MoveTarget::AnyNodes, plan);
+    }
+
+    plan.waits = true;
+    if moves.has_moved() {
+        plan.withdraw_stops();
+    }
+    moves.has_moved()
+}
+
+/// Decides all other moves of a pass. `vm_quota` is the quota of VMs that the pools' own runs have left.
 pub(super) fn decide(
     input: &PlanInput<'_>,
     index: &Index,

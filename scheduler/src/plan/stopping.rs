@@ -24,20 +24,23 @@ use super::placement::unplaced::Unplaced;
 use super::scaling::pool_growth::is_served_by_new_nodes;
 use super::scenario::PoolScenario;
 use crate::command::{Place, PlanCommand, Rearrangement};
-use crate::ids::RunId;
+use crate::ids::{PoolId, RunId};
+use crate::index::Queue;
 use crate::policy::Preemption;
 use crate::state::run_quota::RunQuotas;
 use challenge::{ChallengeResult, ChallengeScope};
 use challengers::{ChallengerRound, MAX_RECALLS, StopSupply, list_rounds};
 use guarantees::Guarantees;
 use rights::Challenger;
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use victims::StopUnit;
 
 /// The stage of a pass that stops runs of one pool for others.
 pub(super) struct StopStage<'a> {
     pub(super) view: PoolInPass<'a>,
     pub(super) unplaced: &'a Unplaced<'a>,
+    /// The queues of all pools, from which a trial is made. A pass that is itself part of a trial makes no further one.
+    pub(super) queues: Option<&'a BTreeMap<PoolId, Queue>>,
     /// The pool's running elastic runs.
     pub(super) elastic: &'a [RunId],
     /// The number of nodes that the pool could request now.
@@ -216,10 +219,17 @@ impl StopStage<'_> {
     ) -> TurnResult {
         // Nothing is stopped for a run that new nodes will serve, or before the nodes that it needs as well are there.
         let who = Eligibility::new(challenger.id, &challenger.demand);
-        if is_served_by_new_nodes(&progress.base, who, &challenger.demand, self.open) {
+        let has_slots = self.unplaced.limit.count_missing(
+            self.view.input.state,
+            challenger.id,
+            challenger.demand.members,
+        ) == 0;
+        if has_slots && is_served_by_new_nodes(&progress.base, who, &challenger.demand, self.open) {
             return TurnResult::NextRun;
         }
-        if let Some(nodes) = self.count_missing_nodes(&progress.base, challenger, units) {
+        if let Some(proposed) = self.count_missing_nodes(&progress.base, challenger, units)
+            && let nodes @ 1.. = self.count_used_nodes(challenger.id, proposed, plan)
+        {
             return TurnResult::NeedsNodes(nodes);
         }
 

@@ -1,6 +1,6 @@
 //! Tries a decision on a fork of the cluster, with the real `apply` and the real placement.
 //!
-//! A move, a change of partition and a gang's rental all count on a start that is not part of the pass. A trial makes the
+//! A move, a change of partition and a rental all count on a start that is not part of the pass. A trial makes the
 //! decision on a fork, lets the requested nodes boot at once, and places the pool's runs. It needs no model of the next
 //! pass, so it knows every rule that placement has. The decision stands only if its run starts, and a
 //! [claim](crate::state::claims) then keeps that start.
@@ -18,10 +18,11 @@ use super::{PassDepth, PlanningPass};
 use crate::command::{Command, Entry, Observation, Place, PlanCommand};
 use crate::demand::Demand;
 use crate::ids::{NodeId, PoolId, RunId};
-use crate::index::{Index, Queue};
+use crate::index::{Index, PoolNodes, Queue};
 use crate::state::State;
 use crate::state::apply::{Changes, IndexUpdate};
-use std::collections::BTreeSet;
+use crate::state::pools::Pool;
+use std::collections::{BTreeMap, BTreeSet};
 
 /// The maximum number of passes in which a pool may come to rest. A start on a claim or in a booking ends a pass.
 const MAX_PASSES: usize = 8;
@@ -34,6 +35,22 @@ pub(super) struct PlacementTrial<'a> {
     state: State,
     index: Index,
     over_quota: BTreeSet<NodeId>,
+}
+
+/// What becomes of the nodes that a pool rents in a trial.
+pub(super) struct RentalOutcome {
+    pub(super) started: Vec<RunId>,
+    /// The number of new nodes on which nothing starts, and into which no elastic run will grow.
+    pub(super) unused: u64,
+}
+
+/// Returns whether the runs of `pool` need quota or slots, which other pools may take too.
+pub(super) fn is_limited(state: &State, pool: &Pool) -> bool {
+    state.run_quota().covers(&pool.settings) || state.limits_running(pool.workspace)
+}
+
+pub(super) fn has_coming_nodes(index: &Index, pool: PoolId) -> bool {
+    index.pool_nodes(pool).is_some_and(|nodes| nodes.coming().len() > 0)
 }
 
 impl<'a> PlacementTrial<'a> {
@@ -57,12 +74,26 @@ impl<'a> PlacementTrial<'a> {
         trial
     }
 
+    /// Forks the cluster in the middle of a pass, for a trial in the one pool that has these running `elastic` runs.
+    pub(super) fn of_pool(
+        input: &'a PlanInput<'a>,
+        queues: &BTreeMap<PoolId, Queue>,
+        elastic: &[RunId],
+        plan: &Plan,
+    ) -> PlacementTrial<'a> {
+        let mut index = Index::of_queues(queues);
+        for id in elastic {
+            index.refresh(IndexUpdate::Run(*id), input.state);
+        }
+        PlacementTrial::new(input, index, plan, &|_| true)
+    }
+
     pub(super) fn state(&self) -> &State {
         &self.state
     }
 
-    pub(super) fn count_idle_nodes(&self, pool: PoolId) -> u64 {
-        self.index.pool_nodes(pool).map_or(0, |nodes| nodes.idle().len() as u64)
+    fn list_idle_nodes(&self, pool: PoolId) -> BTreeSet<NodeId> {
+        self.index.pool_nodes(pool).into_iter().flat_map(PoolNodes::idle).map(|(_, node)| node).collect()
     }
 
     pub(super) fn apply(&mut self, commands: Vec<PlanCommand>) -> Changes {
@@ -82,7 +113,7 @@ impl<'a> PlacementTrial<'a> {
         self.state.apply(self.state.applied() + 1, &entry)
     }
 
-    /// Makes the requested nodes of `pool` ready. They confine runs no better than the pool's other nodes.
+    /// Makes the requested nodes of `pool` ready. They have the GPUs of the pool's other nodes, and confine runs no better.
     pub(super) fn boot_nodes(&mut self, pool: PoolId) {
         let unconfined = self.state.list_unconfined_nodes(pool).next();
         let isolation = unconfined.map(|node| self.state.reported_isolation(node));
@@ -90,6 +121,7 @@ impl<'a> PlacementTrial<'a> {
         let mut reports = Vec::new();
         for (_, node) in self.index.pool_nodes(pool).into_iter().flat_map(|nodes| nodes.coming()) {
             reports.extend(isolation.map(|isolation| Observation::IsolationReported { node, isolation }));
+            reports.extend(self.state.predict_gpu_report(node));
             reports.push(Observation::NodeReady { node, incarnation: 1 });
         }
         if !reports.is_empty() {
@@ -97,8 +129,19 @@ impl<'a> PlacementTrial<'a> {
         }
     }
 
+    /// Lists the pools whose booting nodes will start runs that take quota or slots from those of other pools. Single runs
+    /// have no claim on them, so a decision is tried only after these pools have settled.
+    pub(super) fn list_rival_pools(&self) -> Vec<PoolId> {
+        let is_rival = |(id, pool): &(PoolId, &Pool)| {
+            has_coming_nodes(&self.index, *id)
+                && self.index.queue(*id).is_some()
+                && is_limited(&self.state, pool)
+        };
+        self.state.pools().filter(is_rival).map(|(id, _)| id).collect()
+    }
+
     /// Requests `count` nodes for `pool`, and makes them ready. Returns `None` if the pool may not have them.
-    pub(super) fn rent(&mut self, pool: PoolId, count: u64) -> Option<Vec<NodeId>> {
+    fn rent(&mut self, pool: PoolId, count: u64) -> Option<Vec<NodeId>> {
         let mut nodes = Vec::new();
         if count > 0 {
             let count = u32::try_from(count).ok()?;
@@ -108,11 +151,37 @@ impl<'a> PlacementTrial<'a> {
         (nodes.len() as u64 == count).then_some(nodes)
     }
 
+    /// Rents `count` nodes for `pool`, and starts its runs. Returns `None` if the trial cannot tell what happens, as with
+    /// more starts than a few passes make.
+    pub(super) fn try_rental(&mut self, pool: PoolId, count: u64) -> Option<RentalOutcome> {
+        let idle_before = self.list_idle_nodes(pool);
+        self.rent(pool, count)?;
+        let started = self.settle(pool)?;
+
+        let mut unused = &self.list_idle_nodes(pool) - &idle_before;
+        let elastic = self.index.list_running_elastic(pool);
+        if !unused.is_empty() && !elastic.is_empty() {
+            unused =
+                self.place(pool, &elastic, None, |_, unplaced, _| &unused - &unplaced.kept_for_growth)?;
+        }
+        Some(RentalOutcome { started, unused: unused.len() as u64 })
+    }
+
+    /// Returns the starts and stops of the next pass in `pool`. The trial stays as it was.
+    pub(super) fn plan_stops(&mut self, pool: PoolId) -> Plan {
+        let input = PlanInput { state: &self.state, ..*self.input };
+        let mut pass = PlanningPass::new(&input, PassDepth::StartsAndStops);
+        pass.plan.over_quota.clone_from(&self.over_quota);
+        pass.plan_pool(pool, &mut self.index, &mut RunningLimits::default());
+        self.index.undo(pass.taken);
+        pass.plan
+    }
+
     /// Starts the runs of `pool` that fit, and returns them in order. Returns `None` if the pool does not come to rest.
     pub(super) fn settle(&mut self, pool: PoolId) -> Option<Vec<RunId>> {
         let mut started = Vec::new();
         for _ in 0..MAX_PASSES {
-            let plan = self.place(pool, None, |_, _, plan| plan)?;
+            let plan = self.place(pool, &[], None, |_, _, plan| plan)?;
             started.extend(plan.list_starts().map(|(run, _)| run));
             if !plan.commands.is_empty() {
                 self.apply(plan.commands);
@@ -128,7 +197,7 @@ impl<'a> PlacementTrial<'a> {
     /// Nodes that are ready in the real cluster are preferred.
     pub(super) fn place_last(&mut self, pool: PoolId, id: RunId, demand: &Demand) -> Option<Vec<Place>> {
         let real = self.input.state;
-        self.place(pool, Some(id), |view, unplaced, plan| {
+        self.place(pool, &[], Some(id), |view, unplaced, plan| {
             // Without backfill, no run passes the first one.
             let has_turn = !plan.unfinished.contains(&pool) && unplaced.head.is_none();
             if !has_turn || demand.members > unplaced.limit.of(view.input.state, id) {
@@ -171,15 +240,9 @@ impl<'a> PlacementTrial<'a> {
         let run = self.state.run(id)?;
         let (pool, demand) = (run.pool, run.demand());
 
-        let mut plan = None;
-        if self.state.settings(id).and_then(|settings| settings.find_partition()) == Some(partition) {
-            let input = PlanInput { state: &self.state, ..*self.input };
-            let mut pass = PlanningPass::new(&input, PassDepth::StartsAndStops);
-            pass.plan.over_quota.clone_from(&self.over_quota);
-            pass.plan_pool(pool, &mut self.index, &mut RunningLimits::default());
-            self.index.undo(pass.taken);
-            plan = Some(pass.plan);
-        }
+        let has_changed =
+            self.state.settings(id).and_then(|settings| settings.find_partition()) == Some(partition);
+        let plan = has_changed.then(|| self.plan_stops(pool));
 
         self.state = before;
         self.index.refresh(IndexUpdate::Settings(id, demand), &self.state);
@@ -190,6 +253,7 @@ impl<'a> PlacementTrial<'a> {
     fn place<T>(
         &mut self,
         id: PoolId,
+        elastic: &[RunId],
         latecomer: Option<RunId>,
         read: impl FnOnce(PoolInPass<'_>, &Unplaced<'_>, Plan) -> T,
     ) -> Option<T> {
@@ -212,7 +276,7 @@ impl<'a> PlacementTrial<'a> {
         };
         let mut taken = Vec::new();
         let mut unplaced =
-            PoolPlacement::new(input, queued, nodes, &mut taken, limit).place(&[], latecomer, &mut plan);
+            PoolPlacement::new(input, queued, nodes, &mut taken, limit).place(elastic, latecomer, &mut plan);
         unplaced.limit = *limit;
 
         let result = read(PoolInPass { input, id, pool, nodes }, &unplaced, plan);

@@ -1,6 +1,7 @@
 //! The GPUs of each node: what its agent has reported, which ones are out of service, and which ones suit a run.
 
 use super::State;
+use crate::command::Observation;
 use crate::gpu_model;
 use crate::gpu_record::{GpuHealth, GpuOutage, GpuPolicy, GpuRecord};
 use crate::gpus::Devices;
@@ -89,6 +90,23 @@ impl State {
     /// Returns the records of a node's GPUs by device number. There are none if its agent does not report them.
     pub fn gpu_records(&self, node: NodeId) -> &[GpuRecord] {
         self.gpus.get(&node).map_or(&[], |inventory| inventory.records.as_slice())
+    }
+
+    /// Returns the report that a new VM is expected to make, for simulations: it has the GPU models of its pool's other VMs.
+    /// A gang that needs one model could otherwise never use old and new VMs together.
+    pub(crate) fn predict_gpu_report(&self, node: NodeId) -> Option<Observation> {
+        let pool = self.node(node).filter(|_| self.gpu_records(node).is_empty())?.pool;
+        let (_, sibling) = self.gpus.iter().find(|(other, inventory)| {
+            !inventory.records.is_empty() && self.node(*other).is_some_and(|other| other.pool == pool)
+        })?;
+
+        let to_new = |old: &GpuRecord| {
+            let mut record = GpuRecord::default();
+            record.model.clone_from(&old.model);
+            record.memory_mib = old.memory_mib;
+            record
+        };
+        Some(Observation::GpusReported { node, records: sibling.records.iter().map(to_new).collect() })
     }
 
     /// Returns the reason for which an operator has drained a GPU, which may be empty, or `None` if it is not drained.

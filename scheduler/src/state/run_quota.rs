@@ -202,6 +202,14 @@ impl RunQuotas {
         }
     }
 
+    /// Charges a planner's ledger in advance for a claim.
+    pub(crate) fn charge_claim(&mut self, subject: &QuotaSubject<'_>, holdings: &[Holding<'_>], now: Now) {
+        for meter in self.meters.iter_mut().filter(|meter| meter.knows_capacity()) {
+            Arc::make_mut(meter).note_claim(subject.team);
+        }
+        self.charge(subject, holdings, now);
+    }
+
     /// Returns the most that the nodes can provide of the meter at the position `at`.
     fn find_ceiling(&self, at: usize) -> u64 {
         self.ceilings.get(at).copied().unwrap_or(u64::MAX)

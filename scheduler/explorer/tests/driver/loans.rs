@@ -21,6 +21,8 @@ impl CaseDriver<'_> {
             self.apply(Vec::new());
             if let Some(loan) = Fork::of_state(&self.state, self.limits.clone()).plan_loan(*lender, &waiting)
             {
+                // The planner cannot know whether a parent will wait, so it may have rented a VM for the child.
+                self.excuse_rentals();
                 self.request(loan).expect("a loan is never refused");
                 return true;
             }

@@ -13,6 +13,7 @@ use tidegate_scheduler::ids::NodeId;
 use tidegate_scheduler::policy::Scarcity;
 use tidegate_scheduler::resources::Tier;
 use tidegate_scheduler::state::apply::Changes;
+use tidegate_scheduler::state::nodes::Node;
 
 /// The time after a stock-out within which a pool has tried again, also for the runs of other pools.
 const RECOVERY_TIME: Seconds = 125;
@@ -139,6 +140,7 @@ impl CaseDriver<'_> {
             match rental.phase {
                 RentalPhase::Booting { until } if until <= now => {
                     rental.phase = RentalPhase::Idle { since: now };
+                    self.note_confinement(node);
                     self.boot(node, id);
                 }
                 RentalPhase::Deleting { until } if until <= now => self.delete(node, id),
@@ -146,6 +148,25 @@ impl CaseDriver<'_> {
             }
         }
         self.mark_unready_nodes();
+    }
+
+    /// The scheduler expects a new VM to confine runs like the other VMs of its pool, and the first one to confine them.
+    fn note_confinement(&mut self, node: usize) {
+        let find_confinement = |node| {
+            [self.cluster.for_one_user, self.cluster.for_owners]
+                .map(|set| set.contains(GpuSet::host_of(node)))
+        };
+        let pool = self.cluster.nodes[node].pool;
+        let is_up = |other: &usize| *other != node && self.find_ready_node(*other).is_some();
+        let mut expected = Vec::from_iter(self.list_nodes(pool).filter(is_up).map(find_confinement));
+        if expected.is_empty() {
+            expected.push([false; 2]);
+        }
+
+        if expected.iter().any(|other| *other != find_confinement(node)) {
+            self.cluster.release_promises();
+            self.excuse_rentals();
+        }
     }
 
     /// Reports a VM as gone. A new VM inherits nothing from the one that it replaces.
@@ -203,7 +224,9 @@ impl CaseDriver<'_> {
                 if is_vacant {
                     spare -= i64::from(self.cluster.nodes[node].gpus.count());
                 }
-                let is_up = self.rentals[node].is_some() && self.find_phase_end(node).is_none();
+                let gives_way =
+                    self.node_ids[node].and_then(|id| self.state.node(id)).is_some_and(Node::gives_way);
+                let is_up = self.rentals[node].is_some() && self.find_phase_end(node).is_none() && !gives_way;
                 if !is_up && (!is_vacant || spare < 0) {
                     unready = unready | GpuSet::all_of(node);
                 }
@@ -224,20 +247,6 @@ impl CaseDriver<'_> {
         let now = self.cluster.now;
         for (node, rental) in self.rentals.iter_mut().enumerate() {
             let Some(rental) = rental else { continue };
-
-            // A run without slack before its deadline does not wait for a spot VM that boots. A move may also take
-            // the workspace's last slots from a single run, whose rental holds no claim.
-            let pool = self.cluster.nodes[node].pool;
-            let has_left = |run: usize| {
-                let job = self.cluster.job(run);
-                (job.deadline.is_some() || self.cluster.max_running.is_some())
-                    && job.home == pool
-                    && self.cluster.runs[run].pool != pool
-            };
-            if (0..self.cluster.runs.len()).any(has_left) {
-                rental.owes_start = false;
-            }
-
             if self.cluster.units.iter().any(|unit| unit.gpus().overlaps(GpuSet::all_of(node))) {
                 *rental = TinyRental { phase: RentalPhase::Busy, owes_start: false };
             } else if rental.phase == RentalPhase::Busy {
@@ -259,7 +268,7 @@ impl CaseDriver<'_> {
             let is_drained = self.cluster.out_of_service.contains(GpuSet::host_of(node));
             if self.case.supplies[pool] != CaseSupply::ScalingVms
                 || is_drained
-                || self.cluster.awaits_save(pool)
+                || self.cluster.awaits_growth(pool)
             {
                 continue;
             }

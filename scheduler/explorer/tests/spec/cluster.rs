@@ -19,8 +19,8 @@ pub(crate) struct TinyCluster {
     pub(crate) v100s: GpuSet,
     /// The GPUs that are unhealthy or drained, or whose node is drained.
     pub(crate) out_of_service: GpuSet,
-    /// The GPUs and hosts of the VMs that the scheduler need not count on: they are booting or being deleted, or the provider's
-    /// stock or the quota of their family may not allow them.
+    /// The GPUs and hosts of the VMs that the scheduler need not count on: they are booting, being deleted or drained for
+    /// another pool, or the provider's stock or the quota of their family may not allow them.
     pub(crate) unready: GpuSet,
     /// The GPUs of nodes that are evicted, or past the deadline of a drain.
     pub(crate) leaving: GpuSet,

@@ -1,7 +1,7 @@
 //! Where a run may start: the rules of capacity, health, models, users, bookings and quota.
 
 use super::amounts::WHOLE;
-use super::cluster::{RunningUnit, TEAMS, TinyBooking, TinyCluster, TinyJob};
+use super::cluster::{RunningUnit, TEAMS, TinyBooking, TinyCluster, TinyJob, TinyNode};
 use super::gpu_set::GpuSet;
 use super::{DAY, RESERVATION_WAIT, RuleReading};
 
@@ -172,7 +172,14 @@ impl TinyCluster {
             unlent.saturating_sub((self.held_by(|job| job.team == team) - GpuSet::HOSTS).count())
         };
         let unlent: u32 = (0..TEAMS).filter(|team| *team != self.job(run).team).map(count_unlent).sum();
-        let in_service = self.nodes.iter().map(|node| node.gpus).collect::<GpuSet>() - self.out_of_service;
+
+        // An evicted VM can be replaced, so its GPUs may count as left for their owner.
+        let is_left = |node: &TinyNode| {
+            reading == RuleReading::May && self.pools[node.pool].is_rented && node.gpus.overlaps(self.leaving)
+        };
+        let find_usable =
+            |node: &TinyNode| if is_left(node) { node.gpus } else { node.gpus - self.out_of_service };
+        let in_service: GpuSet = self.nodes.iter().map(find_usable).collect();
         let taken: GpuSet = match reading {
             RuleReading::May => {
                 self.units.iter().filter(|unit| unit.notice.is_none()).map(RunningUnit::gpus).collect()

@@ -166,12 +166,12 @@ impl TinyCluster {
         })
     }
 
-    /// Returns whether a run of `pool` may grow or yield at its next checkpoint, for which the pool rents and keeps VMs.
-    pub(crate) fn awaits_save(&self, pool: usize) -> bool {
+    /// Returns whether a run of `pool` may grow at its next checkpoint. The pool rents and keeps VMs for that, and cannot
+    /// foresee that the run has stopped saving.
+    pub(crate) fn awaits_growth(&self, pool: usize) -> bool {
         self.units.iter().any(|unit| {
             let run = &self.runs[unit.run];
-            let may_change = unit.size() < run.job.max_size || self.pools[pool].yield_after.is_some();
-            run.pool == pool && run.has_checkpoint && may_change
+            run.pool == pool && run.has_checkpoint && unit.size() < run.job.max_size
         })
     }
 

@@ -97,13 +97,7 @@ impl TinyCluster {
 
     /// A claim needs its quota and its slots when it is made, once the units that are stopping have ended.
     fn check_claim(&self, run: usize) -> Option<PropertyBreach> {
-        let mut stopped = self.without(|unit| unit.notice.is_some());
-
-        // An evicted VM that is empty can be replaced, so its GPUs count as left for their owner.
-        let pools = (0..self.pools.len()).filter(|pool| self.pools[*pool].is_rented);
-        let rented: GpuSet = pools.map(|pool| self.gpus_of_pool(pool)).collect();
-        stopped.out_of_service = stopped.out_of_service - ((self.leaving & rented) - self.held_by(|_| true));
-
+        let stopped = self.without(|unit| unit.notice.is_some());
         let has_slots = i64::from(self.job(run).min_size) <= stopped.count_free_slots(run, RuleReading::May);
         let is_paid = has_slots && !stopped.is_at_limit(run, RuleReading::May);
         (!is_paid).then(|| self.report(BreachKind::IllegalStart, run).with(["claim"]))

@@ -5,10 +5,12 @@ use super::routes::Routes;
 use super::run_moves::{MoveTarget, RunMoves, find_dedicated_pools, keep_permitted_pools};
 use crate::command::PlanCommand;
 use crate::ids::{PoolId, RunId};
+use crate::index::Index;
 use crate::mutants::{self, Mutant};
 use crate::plan::assertions::must_exist;
 use crate::plan::pass::{Plan, PlanInput};
 use crate::plan::scaling::node_count::elements_per_node;
+use crate::plan::scaling::node_request::NodeRequest;
 use crate::resources::Tier;
 use crate::state::deadline::Deadline;
 use crate::state::pools::Pool;
@@ -59,6 +61,36 @@ pub(super) fn keep_deadlines(moves: &mut RunMoves<'_>, plan: &mut Plan) {
     }
 }
 
+/// Lists the runs that cannot afford to wait for a low-priority VM, each with its pool and the dedicated pools to which it may
+/// move. Where `requests` are about to rent VMs, that includes the runs whose slack would end while those boot.
+pub(super) fn list_late_runs<'a>(
+    input: &PlanInput<'a>,
+    index: &Index,
+    requests: &[NodeRequest],
+) -> Vec<(RunId, PoolId, Vec<(PoolId, &'a Pool)>)> {
+    let state = input.state;
+    let mut dedicated: DedicatedPools<'_> = BTreeMap::new();
+    let mut late = Vec::new();
+    for id in index.runs_with_deadline(input.now).take(RUNS_PER_PASS) {
+        let Some(run) = must_exist(state.run(id)).filter(|run| run.startable() > 0) else { continue };
+        let Some(pool) = state.pool(run.pool).filter(|pool| pool.settings.tier == Tier::LowPriority) else {
+            continue;
+        };
+        let all = dedicated.entry(run.pool).or_insert_with(|| find_dedicated_pools(state, pool));
+        let others = keep_permitted_pools(state, id, all);
+        let Some(deadline) = move_time(&others).and_then(|change| deadline(run, change)) else { continue };
+
+        let mut passed = input.now.since(run.queued);
+        if requests.iter().any(|request| request.pool == run.pool) {
+            passed = passed.after(pool.usual_boot_time());
+        }
+        if deadline.is_last(worked(run), passed) && !mutants::is(Mutant::MissDeadline) {
+            late.push((id, run.pool, others));
+        }
+    }
+    late
+}
+
 /// Returns the `Deadline` of `run`, given that moving to another VM takes `change`, or `None` if the run has no
 /// deadline or no expected time.
 ///
@@ -106,8 +138,7 @@ fn wait_or_move(
         return;
     }
     plan.waits = true;
-    // Booting nodes may go to other runs, so a run with no slack before its deadline does not wait for them.
-    if deadline.is_last(done, passed) || !is_coming(moves, run, pool) {
+    if !is_coming(moves, run, pool) {
         moves.move_run(id, others, MoveTarget::AnyNodes, plan);
     }
 }

@@ -41,6 +41,8 @@ enum LeavingRuns {
     None,
     /// Those that new nodes of the pool will not serve.
     Unserved,
+    /// Those that a trial does not start, because a reservation counts on the new nodes.
+    Unstarted,
     /// Without backfill, new nodes help no run while the first one cannot start on them.
     All,
 }
@@ -62,6 +64,7 @@ impl Overflow {
         let leaving = match unplaced.head {
             _ if !may_fall_back => LeavingRuns::None,
             Some((head, _)) if !waits_for_nodes(input, head, nodes, growth) => LeavingRuns::All,
+            _ if unplaced.reserves_new_nodes(input.state) => LeavingRuns::Unstarted,
             _ => LeavingRuns::Unserved,
         };
 
@@ -191,6 +194,9 @@ impl<'a, 'm> Mover<'a, 'm> {
             }
             if !fallbacks.iter().any(|to| self.moves.may_take((min, first.run()), *to, self.plan)) {
                 continue;
+            }
+            if leaving == LeavingRuns::Unstarted {
+                self.moves.prepare_trial(id, self.plan);
             }
 
             // Descend to a single demand, whose runs move unless new nodes of this pool will serve them.

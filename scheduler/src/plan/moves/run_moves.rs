@@ -11,7 +11,7 @@ use crate::plan::placement::constraints::PoolConstraints;
 use crate::plan::scaling::node_count::elements_per_node;
 use crate::plan::scaling::pool_growth::Growth;
 use crate::plan::scaling::scale::must_probe;
-use crate::plan::trial::PlacementTrial;
+use crate::plan::trial::{PlacementTrial, has_coming_nodes};
 use crate::policy::Topology;
 use crate::resources::Tier;
 use crate::state::State;
@@ -110,7 +110,7 @@ pub(super) struct RunMoves<'a> {
     pub(super) index: &'a Index,
     /// The quota and the growth with which the pass began. They rule moves out before a trial is needed.
     pub(super) growth: Growth<'a>,
-    /// The runs that the pass has started or moved, or for which it has rented nodes.
+    /// The runs that the pass has started or moved, and those that new nodes will start.
     pub(super) decided: BTreeSet<RunId>,
     vm_quota: Quota,
     trial: Option<PlacementTrial<'a>>,
@@ -150,14 +150,24 @@ impl<'a> RunMoves<'a> {
     /// Returns the trial, in which the runs of `pool` have taken what they can of its present and coming nodes.
     pub(super) fn prepare_trial(&mut self, pool: PoolId, plan: &Plan) -> &mut PlacementTrial<'a> {
         let RunMoves { input, index, .. } = *self;
+        let mut rivals = Vec::new();
         let trial = self.trial.get_or_insert_with(|| {
-            PlacementTrial::new(input, index.fork_queues(), plan, &|at| !plan.is_stop(at))
+            let trial = PlacementTrial::new(input, index.fork_queues(), plan, &|at| !plan.is_stop(at));
+            rivals = trial.list_rival_pools();
+            trial
         });
-        if self.settled.insert(pool) {
-            trial.boot_nodes(pool);
-            trial.settle(pool);
+        for pool in rivals.into_iter().chain([pool]) {
+            if self.settled.insert(pool) {
+                trial.boot_nodes(pool);
+                self.decided.extend(trial.settle(pool).into_iter().flatten());
+            }
         }
         trial
+    }
+
+    /// Keeps the runs of `pool` waiting in the trial, so that they can leave although nodes are coming for them.
+    pub(super) fn leave_unsettled(&mut self, pool: PoolId) {
+        self.settled.insert(pool);
     }
 
     /// Adds `commands`, which move the run `id` within or to `pool`, to the plan and to the trial.
@@ -229,8 +239,7 @@ impl<'a> RunMoves<'a> {
     /// Returns whether the pool `id` has requested nodes, in this pass or before, that are not ready yet.
     fn has_coming_nodes(&self, id: PoolId, plan: &Plan) -> bool {
         let is_request = |command: &PlanCommand| matches!(command, PlanCommand::RequestNode { pool } | PlanCommand::RequestNodes { pool, .. } if *pool == id);
-        self.index.pool_nodes(id).is_some_and(|nodes| nodes.coming().len() > 0)
-            || plan.commands.iter().any(is_request)
+        has_coming_nodes(self.index, id) || plan.commands.iter().any(is_request)
     }
 
     /// Returns how the run `id` would start in the pool `to`, or what keeps it from moving there.

@@ -3,8 +3,7 @@
 
 use super::constraints::PoolConstraints;
 use super::running_limit::RunningLimit;
-use super::timeline::PoolInPass;
-use super::timeline::PoolTimeline;
+use super::timeline::{PoolInPass, PoolTimeline, ReservationKind};
 use crate::demand::Demand;
 use crate::ids::{NodeId, RunId};
 use crate::index::{Demands, Lane, NeedCounts, Queue, Rank};
@@ -85,6 +84,8 @@ pub(crate) struct Unplaced<'a> {
     pub(crate) first_single: Option<RunId>,
     /// Nodes that are not released, because waiting runs will have them.
     pub(crate) kept: BTreeSet<NodeId>,
+    /// Those of the `kept` nodes into which running elastic runs will grow.
+    pub(crate) kept_for_growth: BTreeSet<NodeId>,
     /// Nodes on which nothing may be placed.
     pub(crate) excluded: BTreeSet<NodeId>,
     /// The number of further elements that the workspace may run. Some may be reserved for a gang.
@@ -241,6 +242,17 @@ impl<'a> Unplaced<'a> {
             seen: BTreeSet::new(),
             steps: 0,
         }
+    }
+
+    /// Returns whether a reservation counts on nodes that its run does not request now, so that other runs may not get them.
+    pub(crate) fn reserves_new_nodes(&self, state: &State) -> bool {
+        // A single run that counts on a new node requests it at once, unless its start is distant.
+        self.timeline.reservations().iter().any(|other| {
+            let is_gang = state.run(other.run).is_some_and(|run| run.members() > 1);
+            other.kind == ReservationKind::Queue
+                && other.future_nodes > 0
+                && (is_gang || self.distant == Some(other.run))
+        })
     }
 
     /// Returns `true` if another node would help no run.

@@ -18,8 +18,8 @@ pub(crate) struct NodeRequest {
     pub(crate) has: u64,
     /// Whether other accounts may lose nodes for this request.
     pub(crate) may_take: bool,
-    /// How many of the nodes only waiting single runs need, and not the pool's minimum.
-    pub(crate) for_singles: u64,
+    /// How many of the nodes only single or elastic runs need, which have no claim on them.
+    pub(crate) unclaimed: u64,
     /// The gang that a trial has started on the batch, and that claims it.
     pub(crate) gang: Option<RunId>,
     /// Whether the nodes help only together with runs that are stopped once they are ready.

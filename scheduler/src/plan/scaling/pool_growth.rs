@@ -34,7 +34,7 @@ impl<'a> Growth<'a> {
             [] => vec![state.find_holding(id, pool, run.need, run.members(), None)],
             places => state.list_holdings_at(id, pool, run.need, places),
         };
-        self.quota.charge(&state.find_subject(id, pool), &holdings, self.input.moment());
+        self.quota.charge_claim(&state.find_subject(id, pool), &holdings, self.input.moment());
     }
 
     /// Returns the number of further nodes that `pool` could request now.

@@ -1,7 +1,7 @@
 //! Checks by a [trial](crate::plan::trial) that the nodes which a pool would rent get used.
 //!
-//! Counting free places overlooks what is reserved for other runs. A gang would rent a node and still not start, and a single
-//! run would rent the node that a reservation counts on. Either node would idle, be released, and be rented again.
+//! Counting nodes only proposes a rental. It overlooks what is reserved for other runs, that single runs fit beside a gang,
+//! and which runs get the last of a quota. A node that is rented on such a count would idle, be released, and be rented again.
 
 use super::node_request::NodeRequest;
 use super::pool_growth::Growth;
@@ -11,13 +11,13 @@ use crate::ids::RunId;
 use crate::index::Index;
 use crate::plan::assertions::must_exist;
 use crate::plan::pass::{Plan, PlanInput};
-use crate::plan::placement::timeline::{PoolInPass, Reservation, ReservationKind};
+use crate::plan::placement::timeline::PoolInPass;
 use crate::plan::placement::unplaced::{EqualGangs, Unplaced};
-use crate::plan::trial::PlacementTrial;
+use crate::plan::trial::{PlacementTrial, RentalOutcome, has_coming_nodes, is_limited};
 use crate::policy::Topology;
 use crate::resources::Need;
 use crate::state::State;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 /// The maximum number of nodes that a gang gets beyond its count, in place of free ones that it may not use.
 const MAX_EXTRA_NODES: u64 = 3;
@@ -41,6 +41,8 @@ pub(super) struct RentalCorrections {
     gangs: BTreeMap<(Need, u32), GangCorrection>,
     /// The number of new nodes on which other runs start.
     pub(super) max_singles: u64,
+    /// The number of further ones that elastic runs use.
+    pub(super) max_elastic: u64,
 }
 
 #[derive(Clone, Copy)]
@@ -85,20 +87,12 @@ pub(super) fn choose_rentals(
     below_min: u64,
     plan: &mut Plan,
 ) -> WantedNodes {
-    let ScaledPool { id, pool, nodes, queues, growth } = scaled;
+    let ScaledPool { id, pool, nodes, queues, elastic, growth } = scaled;
     let view = PoolInPass { input, id, pool, nodes };
 
-    // A single run that counts on a new node requests it at once, unless its start is distant.
-    let is_withheld = |other: &Reservation| {
-        let is_gang = input.state.run(other.run).is_some_and(|run| run.members() > 1);
-        other.kind == ReservationKind::Queue
-            && other.future_nodes > 0
-            && (is_gang || unplaced.distant == Some(other.run))
-    };
-    let reserves_new_nodes = unplaced.timeline.reservations().iter().any(is_withheld);
-
     // Each round that fails lowers a number of gangs or of nodes, or uses up one of the extra nodes.
-    let mut corrections = RentalCorrections { gangs: BTreeMap::new(), max_singles: u64::MAX };
+    let mut corrections =
+        RentalCorrections { gangs: BTreeMap::new(), max_singles: u64::MAX, max_elastic: u64::MAX };
     let mut base = None;
     loop {
         let mut wanted = count_wanted_nodes(view, unplaced, supply, below_min, &corrections, plan);
@@ -106,31 +100,55 @@ pub(super) fn choose_rentals(
         let for_gangs: u64 =
             wanted.gangs.iter().filter(|batch| batch.is_granted).map(|batch| batch.nodes).sum();
         let for_singles = wanted.singles.min(growth.saturating_sub(for_gangs));
-        if !has_rental && (for_singles == 0 || !reserves_new_nodes) {
+        let is_in_doubt = (wanted.elastic > 0
+            || (for_singles > below_min && !is_count_exact(view, unplaced)))
+            && can_tell_unused(input.state, unplaced, &wanted);
+        if !has_rental && !is_in_doubt {
             return wanted;
         }
 
-        // If the trial cannot tell, as with more starts than a few passes make, the counts stand.
-        let fork = || PlacementTrial::new(input, Index::of_queues(queues), plan, &|_| true);
-        let mut trial = base.get_or_insert_with(fork).clone();
-        let idle_before = trial.count_idle_nodes(id);
-        let Some(started) = trial.rent(id, for_gangs + for_singles).and_then(|_| trial.settle(id)) else {
+        // If the trial cannot tell, the counts stand.
+        let mut trial =
+            base.get_or_insert_with(|| PlacementTrial::of_pool(input, queues, elastic, plan)).clone();
+        let Some(outcome) = trial.try_rental(id, for_gangs + for_singles + wanted.elastic) else {
             return wanted;
         };
-        if !assign_gangs(input.state, &mut wanted.gangs, started, &mut corrections) {
+        if !assign_gangs(input.state, &mut wanted.gangs, outcome.started, &mut corrections) {
             continue;
         }
 
-        let unused = trial.count_idle_nodes(id).saturating_sub(idle_before);
-        let used = for_singles.saturating_sub(unused);
-        if !reserves_new_nodes || used == for_singles || used >= corrections.max_singles {
+        // Elastic runs give their nodes up first. The nodes that go with stops have had a trial of their own.
+        let unused = outcome.unused.saturating_sub(unplaced.nodes_for_stops);
+        if !is_in_doubt || unused == 0 || (wanted.elastic == 0 && for_singles <= below_min) {
             return wanted;
         }
-        corrections.max_singles = used;
+        corrections.max_elastic = wanted.elastic.saturating_sub(unused);
+        if unused > wanted.elastic {
+            corrections.max_singles = for_singles.saturating_sub(unused - wanted.elastic);
+        }
     }
 }
 
-/// Drops the nodes for single runs whose quota or slots the other pools of the pass have taken.
+/// Returns whether only single runs wait, and nothing but capacity decides which of them start. That is the usual case, and
+/// needs no trial.
+fn is_count_exact(view: PoolInPass<'_>, unplaced: &Unplaced<'_>) -> bool {
+    let state = view.input.state;
+    unplaced.gangs.is_empty()
+        && unplaced.distant.is_none()
+        && unplaced.constraints.is_none()
+        && unplaced.timeline.bookings.is_empty()
+        && !state.limits_running(view.pool.workspace)
+        && !state.separates_users(view.id)
+}
+
+/// Returns `false` if the nodes that stay idle in a trial may be those of a gang that needs a single domain, and no
+/// reservation withholds new nodes from the other runs.
+fn can_tell_unused(state: &State, unplaced: &Unplaced<'_>, wanted: &WantedNodes) -> bool {
+    let has_untried = wanted.gangs.iter().any(|batch| batch.is_granted && !batch.is_tried(state));
+    (!has_untried && unplaced.scattered.is_none()) || unplaced.reserves_new_nodes(state)
+}
+
+/// Drops the nodes for single and elastic runs whose quota or slots other pools have taken, or will take once their nodes are ready.
 pub(crate) fn drop_outdated(
     input: &PlanInput<'_>,
     index: &Index,
@@ -140,32 +158,45 @@ pub(crate) fn drop_outdated(
 ) {
     let state = input.state;
     let mut trial = None;
+
+    // An elastic run grows into what the waiting runs of all pools leave over, so the pools that only grow come last.
+    let waiting =
+        BTreeSet::from_iter(requests.iter().filter(|request| request.may_take).map(|request| request.pool));
     let has_rivals = requests.iter().any(|request| request.pool != requests[0].pool);
-    for own in requests.chunk_by_mut(|one, other| one.pool == other.pool) {
+    let (first, last): (Vec<_>, Vec<_>) = requests
+        .chunk_by_mut(|one, other| one.pool == other.pool)
+        .partition(|own| waiting.contains(&own[0].pool));
+    for own in first.into_iter().chain(last) {
         let id = own[0].pool;
         let Some(pool) = must_exist(state.pool(id)) else { continue };
-        let is_limited = state.run_quota().covers(&pool.settings) || state.limits_running(pool.workspace);
         let starts_elsewhere =
             || plan.list_starts().any(|(run, _)| state.run(run).is_some_and(|run| run.pool != id));
-        if !is_limited || !(has_rivals || starts_elsewhere()) {
+        let boots_elsewhere =
+            || state.pools().any(|(other, _)| other != id && has_coming_nodes(index, other));
+        if !is_limited(state, pool) || !(has_rivals || starts_elsewhere() || boots_elsewhere()) {
             continue;
         }
 
         // Nodes beyond the free quota are tried once that has been reclaimed.
-        let needed = own.iter().filter(|request| request.gang.is_some() || request.for_singles > 0);
+        let needed = own.iter().filter(|request| request.gang.is_some() || request.unclaimed > 0);
         let count = needed.map(|request| request.nodes).sum::<u64>().min(growth.nodes(id, pool));
         if count == 0 {
             continue;
         }
 
-        let trial =
-            trial.get_or_insert_with(|| PlacementTrial::new(input, index.fork_queues(), plan, &|_| true));
-        let idle_before = trial.count_idle_nodes(id);
-        if trial.rent(id, count).and_then(|_| trial.settle(id)).is_some() {
-            let unused = trial.count_idle_nodes(id).saturating_sub(idle_before);
-            for request in own {
-                request.nodes -= unused.min(request.for_singles);
+        let trial = trial.get_or_insert_with(|| {
+            let mut trial = PlacementTrial::new(input, index.fork_queues(), plan, &|_| true);
+            for rival in trial.list_rival_pools() {
+                trial.boot_nodes(rival);
+                trial.settle(rival);
             }
+            trial
+        });
+        let Some(RentalOutcome { mut unused, .. }) = trial.try_rental(id, count) else { continue };
+        for request in own.iter_mut().rev() {
+            let dropped = unused.min(request.unclaimed);
+            request.nodes -= dropped;
+            unused -= dropped;
         }
     }
 }

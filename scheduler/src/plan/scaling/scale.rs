@@ -33,6 +33,8 @@ pub(crate) struct ScaledPool<'a> {
     pub(crate) nodes: &'a Nodes,
     /// The queues of all pools.
     pub(crate) queues: &'a BTreeMap<PoolId, Queue>,
+    /// The pool's running elastic runs.
+    pub(crate) elastic: &'a [RunId],
     /// The number of further nodes that the pool could request now.
     pub(crate) growth: u64,
 }
@@ -302,7 +304,7 @@ fn plan_node_requests(
         nodes,
         has,
         may_take,
-        for_singles: 0,
+        unclaimed: 0,
         gang: None,
         is_for_stops: false,
     };
@@ -327,11 +329,12 @@ fn list_requests(
         requests.push(NodeRequest { gang: batch.claimant, ..request(batch.nodes, batch.nodes) });
     }
     if wanted.singles > 0 {
-        let for_singles = wanted.singles.saturating_sub(below_min);
-        requests.push(NodeRequest { for_singles, ..request(wanted.singles, 1) });
+        let unclaimed = wanted.singles.saturating_sub(below_min);
+        requests.push(NodeRequest { unclaimed, ..request(wanted.singles, 1) });
     }
     if wanted.optional > 0 {
-        requests.push(NodeRequest { may_take: false, is_for_stops, ..request(wanted.optional, 1) });
+        let optional = request(wanted.optional, 1);
+        requests.push(NodeRequest { may_take: false, unclaimed: wanted.elastic, is_for_stops, ..optional });
     }
     requests
 }

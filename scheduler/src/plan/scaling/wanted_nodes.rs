@@ -1,4 +1,4 @@
-//! Counts the new nodes that the waiting runs of a pool would fill. For gangs, a [trial](super::rental_trials) has the last word.
+//! Counts the new nodes that the waiting runs of a pool would fill. A [trial](super::rental_trials) has the last word.
 
 use super::node_count::elements_per_node;
 use super::rental_trials::{GangBatch, RentalCorrections};
@@ -27,8 +27,10 @@ pub(super) struct WantedNodes {
     pub(super) gangs: Vec<GangBatch>,
     /// The number of nodes for other runs, and for the pool's minimum.
     pub(super) singles: u64,
-    /// The number of nodes for a scattered gang and for elastic runs. They come only from free quota.
+    /// The number of nodes for a scattered gang, to go with stops, and for elastic runs. They come only from free quota.
     pub(super) optional: u64,
+    /// How many of the `optional` nodes are for elastic runs.
+    pub(super) elastic: u64,
 }
 
 /// Divides `supply` among the gangs, the other runs and the elastic runs, in that order. The pool is `below_min` nodes
@@ -63,10 +65,12 @@ pub(super) fn count_wanted_nodes(
     // Elastic runs get the nodes that single runs leave over, and grow only into quota that is still free.
     let left_over = (coming + singles).saturating_sub(needed);
     let still_free = open.min(growth.saturating_sub(for_scattered)).saturating_sub(singles);
-    let for_elastic =
+    let for_stops = unplaced.nodes_for_stops.saturating_sub(left_over).min(still_free);
+    let for_both =
         (unplaced.elastic_nodes + unplaced.nodes_for_stops).saturating_sub(left_over).min(still_free);
+    let elastic = (for_both - for_stops).min(corrections.max_elastic);
 
-    WantedNodes { gangs, singles, optional: for_scattered + for_elastic }
+    WantedNodes { gangs, singles, optional: for_scattered + for_stops + elastic, elastic }
 }
 
 /// Returns whether a node that takes only the runs of the cluster's owners is idle. New nodes of its pool would be beside

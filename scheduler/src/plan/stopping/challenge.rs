@@ -3,10 +3,10 @@
 
 use super::StopStage;
 use super::outcome::StopProblem;
-use super::rights::{Challenger, Conceded, Concession};
+use super::rights::{Challenger, Conceded, Concession, StopOutlook};
 use super::solve::StopRefusal;
 use super::victims::{NODES_CONSIDERED, StopUnit};
-use crate::command::{Place, Rearrangement, StopRule};
+use crate::command::{Place, PlanCommand, Rearrangement, StopRule};
 use crate::ids::{NodeId, RunId};
 use crate::plan::pass::Plan;
 use crate::plan::placement::eligibility::Eligibility;
@@ -15,8 +15,10 @@ use crate::plan::placement::timeline::{PoolInPass, Reservation, ReservationKind}
 use crate::plan::queue::shares::PoolShares;
 use crate::plan::scaling::node_count::elements_per_node;
 use crate::plan::scenario::PoolScenario;
+use crate::plan::trial::PlacementTrial;
 use crate::policy::Topology;
 use crate::state::run_quota::Holding;
+use std::collections::BTreeSet;
 
 /// Where a challenger tries to start.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -185,11 +187,16 @@ impl StopStage<'_> {
         if new_nodes == 0 {
             return None;
         }
+
+        // Only the stops count that are still permitted once the nodes are ready.
+        let mut challenger = challenger.clone();
+        challenger.outlook = StopOutlook::AfterBoot;
         let per_node = elements_per_node(pool.capacity(), &run.need);
         let on_new_nodes = u32::try_from(new_nodes).ok()?.checked_mul(per_node)?;
 
-        // A run at its limit needs stops for their quota, and gets new nodes for the members that lack room.
-        if let Some(members) = count_members_without_room(base, challenger, units)
+        // A run at a limit needs stops for their quota or their slots, and gets new nodes for the members that lack room.
+        let missing_slots = self.count_missing_slots(&challenger, demand.members).ok()?;
+        if let Some(members) = count_members_without_room(base, &challenger, units, missing_slots)
             && members <= on_new_nodes
         {
             return Some(members.div_ceil(per_node).into());
@@ -214,32 +221,59 @@ impl StopStage<'_> {
             Ok(ChallengeResult::Fits(_)) | Err(_) => None,
         }
     }
+
+    /// Returns on how many of the `proposed` new nodes the run `id` starts, after the stops that a pass makes once they are
+    /// ready. The solver may find that its victims' places will do.
+    pub(super) fn count_used_nodes(&self, id: RunId, proposed: u64, plan: &Plan) -> u64 {
+        let PoolInPass { input, id: pool, nodes, .. } = self.view;
+        let coming = nodes.pool(pool).map_or(0, |nodes| nodes.coming().len() as u64);
+        let Some(queues) = self.queues.filter(|_| proposed > coming) else { return proposed };
+
+        let mut trial = PlacementTrial::of_pool(input, queues, self.elastic, plan);
+        if trial.try_rental(pool, proposed - coming).is_none_or(|outcome| outcome.started.contains(&id)) {
+            return proposed;
+        }
+
+        let mut used = BTreeSet::new();
+        for command in trial.plan_stops(pool).commands {
+            if let PlanCommand::Rearrange(decision) = command
+                && decision.by == Some(id)
+            {
+                used.extend(decision.claims.iter().flat_map(|(_, places)| places).map(|place| place.node));
+            }
+        }
+        used.retain(|node| input.state.node(*node).is_none_or(|node| !node.is_ready()));
+        used.len() as u64
+    }
 }
 
-/// Returns how many members of a run at its limit lack room, if the runs that it may stop can give it the quota. Their
-/// nodes are rented first, so that no run is stopped for its place alone.
+/// Returns how many members of a run at its limit lack room, if the runs that it may stop can give it the quota and the
+/// `missing_slots`. Their nodes are rented first, so that no run is stopped for its place alone.
 fn count_members_without_room(
     base: &PoolScenario<'_>,
     challenger: &Challenger<'_>,
     units: &[StopUnit<'_>],
+    missing_slots: usize,
 ) -> Option<u32> {
     let demand = &challenger.demand;
     let who = Eligibility::new(challenger.id, demand);
     let may_rent = demand.topology != Topology::Required && challenger.run.gang_at() <= base.at;
-    if !may_rent || base.has_quota(&who, demand) {
+    if !may_rent || (base.has_quota(&who, demand) && missing_slots == 0) {
         return None;
     }
 
     // Make every stop that is permitted now, to see whether they can free enough quota at all.
     let mut refunded = base.clone();
+    let mut freed_slots = 0;
     for concession in challenger.list_concessions(units) {
         if let Conceded::Unit { unit, restart_size } = concession.what
             && concession.from <= base.at
         {
             refunded.stop_members(&unit.members[restart_size..]);
+            freed_slots += concession.count_freed_slots();
         }
     }
-    if !refunded.has_quota(&who, demand) {
+    if !refunded.has_quota(&who, demand) || freed_slots < missing_slots {
         return None;
     }
 

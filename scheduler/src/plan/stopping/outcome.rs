@@ -146,15 +146,7 @@ impl<'a> StopProblem<'a> {
         let mut freed_slots = 0;
         for concession in concessions {
             losses.add(&concession.losses);
-
-            // Only borrowed members free a slot for good, and the runs from which an owner reclaims.
-            if let Conceded::Unit { unit, restart_size } = concession.what {
-                let kept = match concession.rule {
-                    StopRule::Guarantee => 0,
-                    _ => restart_size.max(unit.run.submitted_count() as usize),
-                };
-                freed_slots += unit.members.len().saturating_sub(kept);
-            }
+            freed_slots += concession.count_freed_slots();
         }
         freed_slots >= self.missing_slots && losses.are_permitted(self.challenger.find_max_overshoot())
     }
@@ -263,7 +255,7 @@ impl<'a> StopProblem<'a> {
         let measure_loss = |unit: &&StopUnit<'_>| {
             let restart = measure_work(pool, unit.measure_size(pool), RESTART_TIME);
             match self.challenger.outlook {
-                StopOutlook::Now => restart + unit.measure_loss(pool, now),
+                StopOutlook::Now | StopOutlook::AfterBoot => restart + unit.measure_loss(pool, now),
                 // A later move follows a save.
                 StopOutlook::Later | StopOutlook::Unprotected => restart,
             }

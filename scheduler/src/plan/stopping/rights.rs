@@ -38,10 +38,12 @@ pub(crate) fn find_challenging_band(run: &Run) -> Band {
     run.own_band()
 }
 
-/// Which obstacles to a stop are disregarded. Explanations look further than the planner does.
+/// The moment for which stops are judged. Explanations look further than the planner does.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum StopOutlook {
     Now,
+    /// Nodes that are requested now are ready, and no checkpoint is fresh any more.
+    AfterBoot,
     /// Runs that save checkpoints are expected to save again.
     Later,
     /// As `Later`, and neither `preemptible: false` nor the limit on preemptions protects a run.
@@ -75,6 +77,17 @@ impl Concession<'_> {
             Conceded::Unit { unit, .. } => Some(unit.id),
             Conceded::Claim(_) => None,
         }
+    }
+
+    /// Returns how many slots of the workspace become free for good: those of borrowed members, and of the runs from which
+    /// an owner reclaims.
+    pub(super) fn count_freed_slots(&self) -> usize {
+        let Conceded::Unit { unit, restart_size } = self.what else { return 0 };
+        let kept = match self.rule {
+            StopRule::Guarantee => 0,
+            _ => restart_size.max(unit.run.submitted_count() as usize),
+        };
+        unit.members.len().saturating_sub(kept)
     }
 
     /// Returns whether a booking takes its resources back.
@@ -206,7 +219,10 @@ impl<'a> Challenger<'a> {
 
         // Only a recall stops an attempt before its `min_run_time`. Preemptions and moves also wait for the pool's cooldown.
         let mature = unit.first().placed.after(pool.settings.policy.min_run_time);
-        let rested = if self.outlook == StopOutlook::Now { mature.max(cooldown_ends(pool)) } else { mature };
+        let rested = match self.outlook {
+            StopOutlook::Now | StopOutlook::AfterBoot => mature.max(cooldown_ends(pool)),
+            StopOutlook::Later | StopOutlook::Unprotected => mature,
+        };
 
         // An elastic run shrinks. It waits for a checkpoint unless the challenger could stop it altogether.
         for size in self.list_shrunk_sizes(unit) {
@@ -300,7 +316,12 @@ impl<'a> Challenger<'a> {
         }
 
         // At any other time the run may be in the middle of its next save.
-        if self.outlook == StopOutlook::Now && !is_fresh_for_move(unit.first(), self.view.input.now) {
+        let has_saved = match self.outlook {
+            StopOutlook::Now => is_fresh_for_move(unit.first(), self.view.input.now),
+            StopOutlook::AfterBoot => false,
+            StopOutlook::Later | StopOutlook::Unprotected => true,
+        };
+        if !has_saved {
             return false;
         }
 
@@ -458,9 +479,11 @@ impl<'a> Challenger<'a> {
     /// An elastic run that saves checkpoints shrinks at its next one, or after a bounded wait. Others shrink at once.
     fn find_shrink_time(&self, unit: &StopUnit<'_>) -> Millis {
         let now = self.view.input.now;
-        let is_due =
-            !unit.run.has_save() || has_just_saved(unit.run, &Vec::from_iter(unit.list_attempts()), now);
-        if is_due { now } else { self.run.waits_since.after(MAX_SHRINK_WAIT) }
+        let is_fresh = || {
+            self.outlook != StopOutlook::AfterBoot
+                && has_just_saved(unit.run, &Vec::from_iter(unit.list_attempts()), now)
+        };
+        if !unit.run.has_save() || is_fresh() { now } else { self.run.waits_since.after(MAX_SHRINK_WAIT) }
     }
 
     /// Returns whether the challenger goes before the waiting run `other`, wherever the two stand in the queue.

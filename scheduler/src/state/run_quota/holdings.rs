@@ -276,23 +276,16 @@ impl State {
         }
         quota.ceilings = quota.meters.iter().map(|meter| self.find_ceiling(meter)).collect();
 
-        // What a team withholds also depends on the GPUs that are out of service, and on its runs that are restarting.
+        // What a team withholds also depends on the GPUs that are out of service.
         if quota.may_withhold() {
             for (id, node) in self.nodes().filter(|(_, node)| node.is_up()) {
                 let idle = node.gpus.free().iter().enumerate().filter(|(_, free)| **free == 1000);
                 self.count_outage(&mut quota, id, idle.map(|(device, _)| device).collect());
             }
-
-            let is_stopping = |id| self.run(id).is_some_and(|run| run.elements.counts().placed > 0);
-            for (id, _) in self.claims().filter(|(id, claim)| claim.is_restart && is_stopping(*id)) {
-                for meter in quota.meters.iter_mut().filter(|meter| meter.knows_capacity()) {
-                    Arc::make_mut(meter).note_restart(self.charged_team(id));
-                }
-            }
         }
 
         for (subject, holdings) in self.claims().filter_map(|(id, _)| self.find_claim_charge(id)) {
-            quota.charge(&subject, &holdings, now);
+            quota.charge_claim(&subject, &holdings, now);
         }
         quota
     }

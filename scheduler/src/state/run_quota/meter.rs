@@ -36,10 +36,10 @@ pub(crate) struct Meter {
     /// The part of `capacity` that is idle but out of service.
     #[serde(skip)]
     outage: u64,
-    /// What each team withheld before its restarting runs were charged twice, for their attempts and their claims. It is
-    /// set only in the planner's copy.
+    /// What each team withheld before its claims were charged, which may count the GPUs of its stopping attempts a second
+    /// time. It is set only in the planner's copy.
     #[serde(skip)]
-    withheld_before_restarts: BTreeMap<String, u64>,
+    withheld_before_claims: BTreeMap<String, u64>,
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Serialize, Deserialize)]
@@ -267,7 +267,7 @@ impl Meter {
         self.capacity?;
         let kept: u64 = self.list_withheld(team).map(|(_, kept)| kept).sum();
         // A double charge moves an amount from `kept` to `used`, which must not lift the bound.
-        let hidden = self.withheld_before_restarts.iter().filter(|(owner, _)| *owner != team);
+        let hidden = self.withheld_before_claims.iter().filter(|(owner, _)| *owner != team);
         let withheld = kept.max(hidden.map(|(_, kept)| kept).sum());
         if withheld == 0 {
             return None;
@@ -318,9 +318,8 @@ impl Meter {
 
     /// Lists the teams because of which `team` has a lending bound.
     pub(super) fn list_withholders<'a>(&'a self, team: &'a str) -> BTreeSet<&'a str> {
-        let restarting =
-            self.withheld_before_restarts.keys().map(String::as_str).filter(|owner| *owner != team);
-        self.list_withheld(team).map(|(owner, _)| owner).chain(restarting).collect()
+        let claiming = self.withheld_before_claims.keys().map(String::as_str).filter(|owner| *owner != team);
+        self.list_withheld(team).map(|(owner, _)| owner).chain(claiming).collect()
     }
 
     fn list_all_withheld(&self) -> impl Iterator<Item = (&str, u64)> {
@@ -334,11 +333,11 @@ impl Meter {
         })
     }
 
-    /// Records what `team` withholds, before the claim of one of its runs that is still stopping is charged.
-    pub(super) fn note_restart(&mut self, team: &str) {
+    /// Records what `team` withholds, before its first claim is charged.
+    pub(super) fn note_claim(&mut self, team: &str) {
         let withheld = self.list_all_withheld().find(|(owner, _)| *owner == team).map(|(_, kept)| kept);
         if let Some(kept) = withheld {
-            self.withheld_before_restarts.insert(team.to_owned(), kept);
+            self.withheld_before_claims.entry(team.to_owned()).or_insert(kept);
         }
     }
 

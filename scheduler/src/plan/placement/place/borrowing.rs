@@ -381,15 +381,15 @@ impl PoolPlacement<'_, '_> {
             elastic.round_down(size + free).is_some_and(|reached| reached >= chance.min_size);
         if chance.is_fresh && is_worth_restart && !waits_for_boots && self.unplaced.growing.is_none() {
             self.unplaced.growing = Some(id);
-            self.keep_hosts(&hosts, target - size);
+            self.keep_for_growth(&hosts, target - size);
             return 0;
         }
 
         // Otherwise keep the idle nodes, and rent the missing ones, once the next checkpoint is near.
         if now >= chance.keep_from {
-            self.keep_hosts(&hosts, target - size);
+            self.keep_for_growth(&hosts, target - size);
         }
-        if now < chance.rent_from {
+        if now < chance.rent_from || target < chance.min_rented_size {
             return 0;
         }
         self.unplaced.elastic_nodes += u64::from(missing);
@@ -439,12 +439,21 @@ impl PoolPlacement<'_, '_> {
     }
 
     /// Keeps enough of these hosts for `members` from being released.
-    fn keep_hosts(&mut self, hosts: &[(NodeId, u32)], mut members: u32) {
-        for (node, count) in hosts {
-            if members > 0 {
-                self.unplaced.kept.insert(*node);
-            }
-            members = members.saturating_sub(*count);
-        }
+    fn keep_hosts(&mut self, hosts: &[(NodeId, u32)], members: u32) {
+        self.unplaced.kept.extend(select_hosts(hosts, members));
     }
+
+    fn keep_for_growth(&mut self, hosts: &[(NodeId, u32)], members: u32) {
+        self.keep_hosts(hosts, members);
+        self.unplaced.kept_for_growth.extend(select_hosts(hosts, members));
+    }
+}
+
+/// Lists the first of `hosts` that suffice for `members`.
+fn select_hosts(hosts: &[(NodeId, u32)], mut members: u32) -> impl Iterator<Item = NodeId> {
+    hosts.iter().map_while(move |(node, count)| {
+        let is_needed = members > 0;
+        members = members.saturating_sub(*count);
+        is_needed.then_some(*node)
+    })
 }

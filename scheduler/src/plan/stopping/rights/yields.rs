@@ -59,6 +59,7 @@ impl Challenger<'_> {
 
         let will_save = match self.outlook {
             StopOutlook::Now => unit.is_fresh(turn, now),
+            StopOutlook::AfterBoot => false,
             StopOutlook::Later | StopOutlook::Unprotected => !(now..=due).contains(&first.stated_end()),
         };
         let has_had_more = unit.find_yielding_level(turn, due)? > self.run.service().find_waiting_level(now);
