@@ -17,10 +17,10 @@ pub use asset::{AssetChange, AssetCommand, ExpectedAsset, MigratedVersion};
 pub use client::{ClientCommand, ClusterDrain, Outcome, RunSelector, UserRequest};
 pub use configuration::{ConfigCommand, ConfigFile};
 pub use observation::Observation;
-pub use plan::{Place, PlanCommand};
+pub use plan::{Place, PlanCommand, Relocation, RelocationPurpose};
 pub(crate) use rearrangement::count_by_node;
 pub use rearrangement::{PlannedStop, Rearrangement, StopRule};
-pub use rental::{AccountTerms, CloudLimit, RentalCommand, RentalTerms, SpendingLimits};
+pub use rental::{AccountTerms, CloudLimit, RentalCommand, RentalTerms, ServerlessTerms, SpendingLimits};
 pub use tidegate_types::settings::{PoolSettings, QueueOrder, QuotaKey, RunLimits};
 pub use tree::{LoanOffer, RunResult, StepRecord, TreeCommand, TrialRecord, TrialVerdict};
 pub use webhook::{

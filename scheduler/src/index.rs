@@ -34,7 +34,7 @@ use std::collections::{BTreeMap, BTreeSet};
 pub struct Index {
     queues: BTreeMap<PoolId, Queue>,
     nodes: Nodes,
-    /// Runs with a deadline that have not ended.
+    /// Runs with a deadline that have not ended, and those that wait for low-priority VMs only for a time.
     runs_with_deadline: PageMap<RunId, ()>,
     /// The runs that wait in a pool other than the one that they were submitted to.
     waiting_guests: PageMap<RunId, ()>,
@@ -42,6 +42,8 @@ pub struct Index {
     switchable: PageMap<RunId, PoolId>,
     /// The elastic runs that have members on nodes, each with its pool.
     running_elastic: PageMap<RunId, PoolId>,
+    /// The runs that are known to resume and have elements on VMs, which may therefore move to cheaper ones.
+    resumable: PageMap<RunId, ()>,
     /// Pools that changed since they were last planned.
     dirty: BTreeSet<PoolId>,
 }
@@ -70,6 +72,7 @@ impl Index {
             waiting_guests: self.waiting_guests.clone(),
             switchable: self.switchable.clone(),
             running_elastic: self.running_elastic.clone(),
+            resumable: self.resumable.clone(),
             ..Index::default()
         }
     }
@@ -146,7 +149,8 @@ impl Index {
 
     fn refresh_run(&mut self, id: RunId, state: &State) {
         let run = state.run(id);
-        if run.is_some_and(Run::is_timed) {
+        let waits_for_a_time = |run: &Run| run.startable() > 0 && state.find_spot_patience(id).is_some();
+        if run.is_some_and(|run| run.is_timed() || waits_for_a_time(run)) {
             self.runs_with_deadline.insert(id, ())
         } else {
             self.runs_with_deadline.remove(&id)
@@ -163,6 +167,12 @@ impl Index {
         match run.filter(|run| run.elastic().is_some() && run.elements.counts().placed > 0) {
             Some(run) => self.running_elastic.insert(id, run.pool),
             None => self.running_elastic.remove(&id),
+        };
+        let is_on_vms = |run: &Run| run.elements.counts().placed > 0 && !state.machines().has_pool(run.pool);
+        if run.is_some_and(is_on_vms) && state.is_known_to_resume(id) {
+            self.resumable.insert(id, ())
+        } else {
+            self.resumable.remove(&id)
         };
         let Some(run) = run else { return };
         self.dirty.insert(run.pool);
@@ -206,25 +216,24 @@ impl Index {
         self.queues.values().map(Queue::runs).sum()
     }
 
-    /// Returns the runs that have a deadline and have not ended. The starting point rotates with `now`, so a caller
-    /// that takes only the first few eventually sees them all.
+    /// Returns the runs that may need dedicated VMs at some time. The starting point rotates with `now`.
     pub fn runs_with_deadline(&self, now: Millis) -> impl Iterator<Item = RunId> + '_ {
-        let first = RunId(now.0 % (self.runs_with_deadline.last().map_or(0, |(run, ())| run.0) + 1));
-        self.runs_with_deadline
-            .range(first..)
-            .chain(self.runs_with_deadline.range(..first))
-            .map(|(run, ())| run)
+        rotate(&self.runs_with_deadline, now)
     }
 
-    /// Returns the runs that wait in a pool other than the one that they were submitted to. As in
-    /// [`Index::runs_with_deadline`], the starting point rotates with `now`.
+    /// Returns the runs that wait in a pool other than the one that they were submitted to.
     pub(crate) fn waiting_guests(&self, now: Millis) -> impl Iterator<Item = RunId> + '_ {
-        let guests = &self.waiting_guests;
-        let [min, max] = [guests.iter().next(), guests.last()].map(|run| run.map_or(0, |(run, ())| run.0));
-        // Hash the time, because passes often run at round times, which would otherwise all give the same starting
-        // point.
-        let first = RunId(min + fnv1a(FNV_OFFSET, &now.0.to_le_bytes()) % (max - min + 1));
-        guests.range(first..).chain(guests.range(..first)).map(|(run, ())| run)
+        rotate(&self.waiting_guests, now)
+    }
+
+    /// Returns the runs that are known to resume, and have elements on VMs.
+    pub(crate) fn resumable_runs(&self, now: Millis) -> impl Iterator<Item = RunId> + '_ {
+        rotate(&self.resumable, now)
+    }
+
+    /// Lists the pools in which runs wait, each with its queue.
+    pub(crate) fn queues(&self) -> impl Iterator<Item = (PoolId, &Queue)> {
+        self.queues.iter().map(|(id, queue)| (*id, queue))
     }
 
     /// Lists some waiting runs of a pool that may change their partition: the `count` oldest, and as many from a starting
@@ -291,4 +300,14 @@ impl Index {
     pub(crate) fn is_dirty(&self) -> bool {
         !self.dirty.is_empty()
     }
+}
+
+/// Lists `runs` from a starting point that changes with `now`, so that a caller who takes only the first few eventually
+/// sees them all.
+fn rotate(runs: &PageMap<RunId, ()>, now: Millis) -> impl Iterator<Item = RunId> + '_ {
+    let [min, max] = [runs.iter().next(), runs.last()].map(|run| run.map_or(0, |(run, ())| run.0));
+
+    // Hash the time, because passes often run at round times, which would otherwise all give the same starting point.
+    let first = RunId(min + fnv1a(FNV_OFFSET, &now.0.to_le_bytes()) % (max - min + 1));
+    runs.range(first..).chain(runs.range(..first)).map(|(run, ())| run)
 }

@@ -349,6 +349,12 @@ declare_mutants! {
     AddFractionsUp,
     /// An owner of devices does not reclaim their CPUs and memory.
     LeaveCpusToGuests,
+    /// A serverless run rents a VM at any price.
+    IgnorePriceBound,
+    /// A run returns to low-priority VMs without having just saved.
+    ReturnAnyTime,
+    /// A run leaves a half-empty VM without having just saved.
+    MergeAnyTime,
     /// A retry keeps a team that its owner has left.
     RetryWithLostTeam,
     /// A deadline moves a run to a pool that its owner may not use.

@@ -4,7 +4,7 @@
 //! to 64 entries, and a write copies the page that it changes. Keys that only grow, such as ids, leave full pages behind.
 
 use crate::asset::AssetKey;
-use crate::ids::{ClientToken, ControllerId, Fence, NodeId, PoolId, RequestKey, RunId, WorkspaceId};
+use crate::ids::{ClientToken, ControllerId, Fence, NodeId, OfferId, PoolId, RequestKey, RunId, WorkspaceId};
 use serde::de::{SeqAccess, Visitor};
 use serde::ser::SerializeSeq;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
@@ -29,6 +29,7 @@ pub trait Key: Ord + Clone {
 impl<A: Ord + Copy, B: Ord + Copy> Key for (A, B) {}
 impl Key for AssetKey {}
 impl Key for Fence {}
+impl Key for OfferId {}
 impl Key for RequestKey {}
 
 macro_rules! consecutive_keys {

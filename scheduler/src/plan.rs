@@ -1,9 +1,9 @@
 //! What the leader decides: pure functions of state, index and time, bounded by steps and never by a clock.
 //!
-//! The stages, in order: shed nodes above a quota; assign booked GPUs; place queued runs on ready nodes; let running
-//! attempts give way to bookings and waiting runs, or elastic runs grow; release nodes that are not needed; request nodes
-//! for the remaining runs, and reclaim lent quota for them; move runs to other pools and partitions; drop runs that ended
-//! long ago.
+//! The stages, in order: shed nodes above a quota; move runs that have just saved to cheaper VMs; assign booked GPUs;
+//! place queued runs on ready nodes; let running attempts give way to bookings and waiting runs, or elastic runs grow;
+//! release nodes that are not needed; choose the offers of serverless runs; request nodes for the remaining runs, and
+//! reclaim lent quota for them; move runs to other pools and partitions; drop runs that ended long ago.
 
 pub mod admission;
 mod assertions;
@@ -13,17 +13,19 @@ pub mod deadlocks;
 mod fit;
 pub mod growth;
 mod moves;
+pub(crate) mod offers;
 mod pass;
 mod placement;
 mod queue;
 mod quota;
+mod savings;
 mod scaling;
 mod scenario;
 mod stopping;
 mod trial;
 
 use crate::command::Place;
-use crate::ids::{PoolId, RunId};
+use crate::ids::{NodeId, PoolId, RunId};
 use crate::index::{Index, Queue, TakenCapacity};
 use assertions::must_exist;
 pub use cluster::{authority, membership, version};
@@ -78,7 +80,12 @@ pub(crate) fn plan_ahead(
 ) -> (Plan, Vec<TakenCapacity>) {
     let mut pass = PlanningPass::new(input, PassDepth::Whole);
     prepare_pass(input, index, &mut pass.plan);
+    if input.drain == DrainMode::No {
+        savings::decide(input, index, &mut pass.requests, &mut pass.plan);
+    }
 
+    // The pools of a serverless queue are planned together.
+    let (dirty, workspaces) = offers::add_related_pools(input, index, dirty);
     let first = input.state.turn(input.now);
     let mut limits = RunningLimits::default();
     for &id in dirty.range(first..).chain(dirty.range(..first)) {
@@ -86,14 +93,17 @@ pub(crate) fn plan_ahead(
     }
 
     // The requests still count a run that leaves now, so the next pass makes them again.
-    let PlanningPass { mut plan, taken, mut requests, mut growth, candidates, .. } = pass;
-    if input.drain == DrainMode::No && moves::rescue_late_runs(input, index, &requests, &mut plan) {
-        plan.unfinished.extend(dirty);
-        return (plan, taken);
+    if input.drain == DrainMode::No && moves::rescue_late_runs(input, index, &pass.requests, &mut pass.plan) {
+        pass.plan.unfinished.extend(dirty.iter());
+        return (pass.plan, pass.taken);
     }
 
     // The pools' own runs get their nodes first. Runs from other pools get what is left.
-    scaling::rental_trials::drop_outdated(input, index, &mut growth, &mut requests, &plan);
+    scaling::rental_trials::drop_outdated(input, index, &mut pass.growth, &mut pass.requests, &pass.plan);
+    for workspace in workspaces {
+        offers::serve_queues(&mut pass, index, &mut limits, workspace);
+    }
+    let PlanningPass { mut plan, taken, requests, candidates, .. } = pass;
     let vm_quota = quota::grant::grant(input, index, requests, &mut plan);
     if input.drain == DrainMode::No {
         scaling::serverless_pools::delete_unused(input, &mut plan);
@@ -121,6 +131,8 @@ struct PlanningPass<'a> {
     requests: Vec<NodeRequest>,
     /// The starts so far that have a known end, at which they give their quota back.
     started: Vec<TimedCharge>,
+    /// The nodes of serverless pools that are kept for the waiting runs of those pools.
+    kept: BTreeSet<NodeId>,
     growth: Growth<'a>,
     candidates: MoveCandidates,
 }
@@ -134,6 +146,7 @@ impl<'a> PlanningPass<'a> {
             taken: Vec::new(),
             requests: Vec::new(),
             started: Vec::new(),
+            kept: BTreeSet::new(),
             growth: Growth::of(input),
             candidates: MoveCandidates::default(),
         }
@@ -211,6 +224,9 @@ impl<'a> PlanningPass<'a> {
             return;
         }
         queue::overruns::record_overrun(view, plan);
+        if pool.offer.is_some() {
+            self.kept.extend(&unplaced.kept);
+        }
 
         let scaled = ScaledPool { id, pool, nodes, queues, elastic, growth: open };
         for request in scaling::scale::scale(input, scaled, &unplaced, plan) {
@@ -243,6 +259,7 @@ fn prepare_pass(input: &PlanInput<'_>, index: &Index, plan: &mut Plan) {
     quota::over_quota::shed(input, plan);
     quota::over_quota::enforce_caps(input, index, plan);
     quota::over_quota::shed_unpaid(input, index, plan);
+    scaling::serverless_pools::keep_warm(input, index, plan);
     placement::claims::release_unused(input, plan);
     queue::deferred::begin_due_runs(input, plan);
 }

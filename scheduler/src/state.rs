@@ -174,6 +174,8 @@ pub struct State {
     pub(crate) unconfined: PageMap<(PoolId, NodeId), Isolation>,
     #[serde(default)]
     pub(crate) optional_gpus: PageMap<PoolId, apply::gpus::optional::OptionalGpuRuns>,
+    #[serde(default)]
+    pub(crate) offers: PageMap<crate::ids::OfferId, rentals::offers::Offer>,
 }
 
 impl State {

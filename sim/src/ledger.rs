@@ -86,7 +86,8 @@ fn set_up(limits: SpendingLimits, random: &mut Random) -> [RentalCommand; 2] {
         .with_tier(Tier::LowPriority)
         .with_min_instances(random.below(2) as u32)
         .with_idle_time_before_scale_down(Millis::seconds(random.below(20)));
-    let account = AccountTerms { location: "here".into(), limits: both[0], max_vms: 20 };
+    let account =
+        AccountTerms { location: "here".into(), limits: both[0], max_vms: 20, ..AccountTerms::default() };
     [
         RentalCommand::SetAccount {
             account: ACCOUNT.into(),

@@ -3,7 +3,7 @@
 use super::Rearrangement;
 use crate::event::ReleaseReason;
 use crate::gpus::Devices;
-use crate::ids::{ControllerId, Fence, NodeId, PoolId, RunId, Slot};
+use crate::ids::{ControllerId, Fence, NodeId, OfferId, PoolId, RunId, Slot, WorkspaceId};
 use crate::message::StopCause;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -58,7 +58,8 @@ pub enum PlanCommand {
     Postpone {
         run: RunId,
     },
-    /// Queues a run for another pool of its workspace. None of its elements may be on a node.
+    /// Queues a run for another pool of its workspace. None of its elements may be on a node, unless it is an array that
+    /// moves between its offers.
     Move {
         run: RunId,
         pool: PoolId,
@@ -155,6 +156,41 @@ pub enum PlanCommand {
         pool: PoolId,
         /// The place of each member, or none if the run waits for new nodes.
         places: Vec<Place>,
+    },
+    /// Creates the serverless pool that holds the VMs of an offer.
+    OpenOffer {
+        workspace: WorkspaceId,
+        offer: OfferId,
+        /// The team against whose quota the VMs count.
+        team: Option<String>,
+    },
+    /// Stops a run that has just saved, and claims a place for it that costs less.
+    Relocate(Box<Relocation>),
+}
+
+/// The move of a running element, or of a whole gang, to cheaper VMs.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct Relocation {
+    pub run: RunId,
+    /// The attempt, or those of all members of the gang.
+    pub fences: Vec<Fence>,
+    /// The pool in which the run continues.
+    pub pool: PoolId,
+    /// The place of each member there, or none if the same entry requests a node.
+    pub places: Vec<Place>,
+    pub purpose: RelocationPurpose,
+}
+
+/// Why a run costs less after a [`Relocation`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum RelocationPurpose {
+    /// It leaves dedicated VMs for low-priority ones.
+    Return,
+    /// Its VM is being emptied.
+    Merge {
+        /// The element's part of what that saves, in millionths of a US dollar an hour.
+        hourly_saving: u64,
     },
 }
 

@@ -56,6 +56,7 @@ impl RentalCommand {
         match self {
             RentalCommand::RenewImage { .. } | RentalCommand::Forget { .. } => version::VM_LIFECYCLE,
             RentalCommand::ApplyPool { terms, .. } if terms.image_source.is_some() => version::VM_LIFECYCLE,
+            RentalCommand::SetAccount { terms, .. } if !terms.serverless.is_empty() => version::OFFERS,
             RentalCommand::SetAccount { .. }
             | RentalCommand::SetProblem { .. }
             | RentalCommand::ImportQuota { .. }
@@ -74,6 +75,25 @@ pub struct AccountTerms {
     pub location: String,
     pub limits: SpendingLimits,
     pub max_vms: u32,
+    #[serde(default, skip_serializing_if = "ServerlessTerms::is_empty")]
+    pub serverless: ServerlessTerms,
+}
+
+/// The settings of all VMs that an account rents for serverless runs.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ServerlessTerms {
+    /// How long an idle VM is kept, or `None` for two minutes.
+    pub idle_time: Option<Millis>,
+    /// The number of idle VMs that are kept beyond that time. They are those that were used last.
+    pub warm_vms: u32,
+    /// The highest price of one VM, in millionths of a US dollar an hour.
+    pub max_price: Option<u64>,
+}
+
+impl ServerlessTerms {
+    fn is_empty(&self) -> bool {
+        *self == ServerlessTerms::default()
+    }
 }
 
 /// Spending limits, in millionths of a US dollar. A limit that is `None` does not apply.

@@ -1,9 +1,11 @@
 //! Finds every reason why a run waits.
 
 mod guarantee_rules;
+mod offers;
 mod relief;
 mod unavailable_nodes;
 
+pub(super) use offers::write_offer_reason;
 pub use relief::choose_main_reason;
 
 use super::blocker::{Blocker, TeamShare};
@@ -98,6 +100,7 @@ pub fn reasons(present: &mut IndexedFork, run: RunId) -> Vec<Blocker> {
     reasons.append(&mut quota.blockers);
     add_capacity_reasons(present, &state, (run, found), pool, may_not_start, &mut reasons);
     if !may_not_start {
+        reasons.extend(offers::find_offer_reasons(present, (run, found), pool));
         reasons.extend(super::fallbacks::find_reasons(present, run));
     }
     reasons

@@ -159,6 +159,10 @@ impl Blocker {
             Self::Booked { .. } | Self::OwnBooking { .. } | Self::Deferred { .. } => {
                 write_booking_reason(f, self)
             }
+            Self::OtherOffers { .. }
+            | Self::BootingElsewhere { .. }
+            | Self::KeptRental { .. }
+            | Self::PriceBound { .. } => super::find_blockers::write_offer_reason(f, self),
             Self::Shortage { .. } => write_shortage(f, self),
             Self::FallbackNotDue { pools, left_ms } => super::fallbacks::write_delay(f, pools, *left_ms),
             Self::CannotMove { pools, obstacle } => super::fallbacks::write_obstacle(f, pools, *obstacle),

@@ -14,7 +14,7 @@ use crate::state::runs::Run;
 use std::collections::BTreeMap;
 
 /// The attributes that all runs of a lane share. Unless the pool [tells people apart](State::tells_people_apart), a
-/// team has one lane, and all fields other than `team` are empty.
+/// team has one lane, and all fields other than `team` and `offers` are empty.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct LaneKey<'a> {
     pub(super) team: &'a str,
@@ -26,12 +26,15 @@ pub(super) struct LaneKey<'a> {
     is_session: bool,
     /// For guests, the pool that they were submitted to, which determines the team that they are charged to.
     home: Option<PoolId>,
+    /// The [hash](State::hash_offers) of the offers of serverless runs.
+    offers: u64,
 }
 
 impl<'a> LaneKey<'a> {
     pub(super) fn of(state: &'a State, id: RunId, run: &'a Run) -> LaneKey<'a> {
+        let offers = state.hash_offers(id);
         if !state.tells_people_apart(run.pool) {
-            return LaneKey { team: run.team(), ..LaneKey::default() };
+            return LaneKey { team: run.team(), offers, ..LaneKey::default() };
         }
         let settings = state.settings(id);
         let (user, ceiling) =
@@ -44,6 +47,7 @@ impl<'a> LaneKey<'a> {
             partition: settings.and_then(|settings| settings.find_partition()).unwrap_or_default(),
             is_session: settings.is_some_and(|settings| settings.is_session),
             home: state.home_pool(id),
+            offers,
         }
     }
 }
@@ -59,6 +63,7 @@ pub struct Lane {
     partition: Box<str>,
     is_session: bool,
     home: Option<PoolId>,
+    offers: u64,
     shapes: PageMap<Demand, ShapeQueue>,
     /// The same demands as in `shapes`, for searches.
     trees: BTreeMap<DemandClass, KdTree<DemandBounds>>,
@@ -67,7 +72,7 @@ pub struct Lane {
 
 impl Lane {
     pub(super) fn new(
-        LaneKey { team, user, ceiling, class, partition, is_session, home }: LaneKey<'_>,
+        LaneKey { team, user, ceiling, class, partition, is_session, home, offers }: LaneKey<'_>,
     ) -> Lane {
         Lane {
             team: team.into(),
@@ -77,6 +82,7 @@ impl Lane {
             partition: partition.into(),
             is_session,
             home,
+            offers,
             ..Lane::default()
         }
     }
@@ -90,6 +96,7 @@ impl Lane {
             partition: &self.partition,
             is_session: self.is_session,
             home: self.home,
+            offers: self.offers,
         }
     }
 

@@ -13,6 +13,13 @@ impl Typical {
     }
 }
 
+impl FreeCapacity {
+    /// Returns the free amounts, in which the shares of all GPUs add up.
+    pub(crate) fn to_resources(self) -> Resources {
+        Resources { vcpu: self.cpu as u32, memory_mib: self.memory_mib, gpu_milli: self.gpus.milli() }
+    }
+}
+
 /// Converts `need` to a `TaskShape`. Returns `None` if no node can provide the GPUs that it requests.
 pub fn task_shape(need: &Resources) -> Option<TaskShape> {
     Some(TaskShape {

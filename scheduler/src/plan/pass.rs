@@ -1,5 +1,6 @@
 //! Input and result of a planning pass.
 
+use super::offers::KeptRental;
 use crate::command::{ClientCommand, Place, PlanCommand};
 use crate::ids::{NodeId, PoolId, RunId};
 use crate::limits::Limits;
@@ -78,6 +79,12 @@ pub struct Plan {
     pub holds: BTreeSet<PoolId>,
     /// Nodes above a quota. No run starts on them, and this pass releases the idle ones.
     pub over_quota: BTreeSet<NodeId>,
+    /// Idle nodes that are not released yet, because they are kept warm or a running run is about to move there.
+    pub(crate) spared: BTreeSet<NodeId>,
+    /// The nodes that give way to a serverless run, and whose drain therefore goes on.
+    pub(crate) giving_way: BTreeSet<NodeId>,
+    /// The serverless runs for which quota or a spending limit is kept free, in the order of their queues.
+    pub(crate) kept_rentals: Vec<KeptRental>,
     /// The reservations of waiting runs. No run may take resources that would delay them.
     pub kept: Vec<ReservedNodes>,
     /// The runs whose quota is kept, and for which a later run was held back.
@@ -110,6 +117,7 @@ impl Plan {
             | PlanCommand::ClaimStart { run, .. }
             | PlanCommand::SwitchPartition { run, .. } => Some(*run),
             PlanCommand::Rearrange(decision) => decision.by,
+            PlanCommand::Relocate(relocation) => Some(relocation.run),
             _ => None,
         });
         runs.collect()

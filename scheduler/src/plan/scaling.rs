@@ -1,5 +1,6 @@
 //! Decides how many nodes each pool needs, and releases the others.
 
+pub(super) mod coming_room;
 pub(super) mod node_count;
 pub(super) mod node_request;
 pub(super) mod pool_growth;

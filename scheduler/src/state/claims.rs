@@ -63,18 +63,24 @@ impl PreemptionClaim {
 impl State {
     /// Returns whether a run can have a claim: it waits, or it is stopping in order to move or to be resized.
     pub fn may_claim(&self, run: &Run) -> bool {
-        let is_moving =
-            |fence| self.attempt(fence).is_some_and(|attempt| attempt.stopping == Some(StopCause::Relocated));
         run.startable() > 0
             || self.is_resizing(run)
-            || run.elements.placed().any(|(_, fence)| is_moving(fence))
+            || self.is_stopping_for(run, StopCause::Relocated)
+            || self.is_stopping_for(run, StopCause::Economizing)
+    }
+
+    fn is_stopping_for(&self, run: &Run, cause: StopCause) -> bool {
+        let has_cause = |fence| self.attempt(fence).is_some_and(|attempt| attempt.stopping == Some(cause));
+        run.elements.placed().any(|(_, fence)| has_cause(fence))
     }
 
     /// Returns the claim of the run `id` together with that run, if the run still waits for it.
     pub(crate) fn find_live_claim(&self, id: RunId) -> Option<(&PreemptionClaim, &Run)> {
         let claim = self.claim(id)?;
-        let run = self.run(id).filter(|run| run.pool == claim.pool && self.may_claim(run))?;
-        Some((claim, run))
+        let run = self.run(id).filter(|run| self.may_claim(run))?;
+
+        // A run that moves to cheaper VMs changes its pool once it has stopped.
+        (run.pool == claim.pool || self.is_stopping_for(run, StopCause::Economizing)).then_some((claim, run))
     }
 
     /// Returns whether the claim of the run `id` has paid for a start in `places`.

@@ -215,6 +215,9 @@ pub(super) const DEFAULT_GRACE: Migration = Migration(8);
 /// A start on a claim needs no quota and no slot of its workspace, and a claim may wait for new nodes.
 pub(super) const PREPAID_CLAIMS: Migration = Migration(crate::version::PREPAID_CLAIMS);
 
+/// Serverless runs have offers in place of fallbacks, and the state records which runs resume, and how often they save.
+pub(super) const OFFERS: Migration = Migration(crate::version::OFFERS);
+
 /// A gang that keeps failing to get all its nodes pauses for up to an hour, and no longer for up to this time.
 pub(super) const LONG_GANG_PAUSES: Migration = Migration(8);
 pub(super) const FORMER_GANG_RETRY_MAX: crate::time::Millis = crate::time::Millis::seconds(960);

@@ -11,6 +11,7 @@ use crate::resources::{Need, Resources};
 pub use crate::resources::{is_plain_share, plain_share};
 use crate::stall::StallRules;
 use crate::state::quota::{Account, DecayingUse};
+use crate::state::rentals::offers::HeldOffer;
 use crate::state::spans::Durations;
 use crate::state::typical::Typical;
 use crate::time::Millis;
@@ -81,6 +82,9 @@ pub struct Pool {
     /// Whether the pool was last applied before the upgrade to machine version 8, and so was written for other defaults.
     #[serde(default)]
     pub predates_upgrade: bool,
+    /// The offer whose VMs the pool holds for serverless runs, if any.
+    #[serde(default)]
+    pub offer: Option<HeldOffer>,
 }
 
 impl Pool {
@@ -110,6 +114,7 @@ impl Pool {
             is_pruned: false,
             missing_tools: BuildTools::NONE,
             predates_upgrade: false,
+            offer: None,
         }
     }
 

@@ -211,6 +211,12 @@ impl Quota {
         self.trees.values().any(|tree| tree.has_allowances())
     }
 
+    /// Returns whether `team` has an allowance of its own, in any family, tier or region.
+    pub(crate) fn has_team_allowance(&self, workspace: &str, team: &str) -> bool {
+        let scope = Scope::Team(workspace.to_owned(), team.to_owned());
+        self.trees.values().any(|tree| tree.branch(&scope).is_some_and(|branch| branch.allowance.is_some()))
+    }
+
     pub(crate) fn has_budget(&self) -> bool {
         self.keys().any(|key| self.allowance(&key).is_some_and(|allowance| allowance.budget.is_some()))
     }

@@ -2,6 +2,8 @@
 //!
 //! An account counts as a region: it has quota and shortages of its own, and the `region` of its pools is its name.
 
+pub mod offers;
+
 use super::State;
 use super::costs::{BookedOutage, CostLedger, SpendingMeter};
 use super::nodes::NodePhase;

@@ -125,6 +125,15 @@ pub struct RunExtras {
     /// Whether an operator has given the run a team that its owner could not have chosen.
     #[serde(default)]
     pub is_team_assigned: bool,
+    /// Whether an attempt has [shown](crate::command::ClientCommand::ConfirmProgress) that the program resumes.
+    #[serde(default)]
+    pub has_resumed: bool,
+    /// The time between the last two saves of an attempt, or from its start to its only save.
+    #[serde(default)]
+    pub save_interval: Option<Millis>,
+    /// What each merged element saves until it next stops, in millionths of a US dollar an hour.
+    #[serde(default)]
+    pub merged: BTreeMap<u32, u64>,
 }
 
 /// The time that a run has had in attempts that were interrupted. It is counted only in pools that yield or predict.

@@ -1,7 +1,8 @@
 //! What the core knows about checkpoints: where they are, and when a program has last saved its state in one.
 
+use super::State;
 use super::runs::{Attempt, Run};
-use crate::ids::{ContentId, Fence};
+use crate::ids::{ContentId, Fence, RunId};
 use crate::job::ResumeFrom;
 use crate::time::Millis;
 use serde::Deserialize;
@@ -30,6 +31,15 @@ impl Run {
     pub(crate) fn can_resume(&self, attempt: &Attempt) -> bool {
         let kept = self.terms.as_ref().and_then(|extras| extras.checkpoints.get(&attempt.slot.element));
         attempt.captured.is_some() || kept.is_some_and(|kept| !kept.lacks_save)
+    }
+}
+
+impl State {
+    /// Returns whether the program of the run `id` is known to continue from its saves: its job says so, or it has shown it.
+    pub fn is_known_to_resume(&self, id: RunId) -> bool {
+        let has_resumed =
+            || self.run(id).and_then(|run| run.terms.as_ref()).is_some_and(|extras| extras.has_resumed);
+        self.settings(id).and_then(|settings| settings.resumes).unwrap_or_else(has_resumed)
     }
 }
 

@@ -11,21 +11,27 @@ use crate::command::Outcome;
 use crate::limits::agreed;
 use crate::refusal::{Refusal, check_limit};
 use crate::run_quota::TeamChange;
-use serde::{Deserialize, Serialize};
+use serde::Deserialize;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use tidegate_types::names::check_name;
 
 /// A team that an operator has declared.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize)]
 #[non_exhaustive]
 pub struct DeclaredTeam {
     pub members: BTreeSet<String>,
     /// Whether only members and operators may submit runs for the team.
     pub is_closed: bool,
     /// The members for whom this team was chosen as the default.
-    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    #[serde(default)]
     pub default_for: BTreeSet<String>,
+    /// The most that an element of a serverless run may cost, in millionths of a US dollar an hour.
+    #[serde(default)]
+    pub max_price: Option<u64>,
+    /// The only VM sizes that serverless runs may use, or none for all.
+    #[serde(default)]
+    pub vm_sizes: Vec<String>,
 }
 
 /// The declared teams, keyed by workspace and then by team name. Forks of the state share the map, because it seldom
@@ -106,6 +112,8 @@ impl State {
             deletes,
             default_for,
             not_default_for,
+            max_price,
+            vm_sizes,
             ..
         } = change;
         check_name("workspace", workspace)?;
@@ -118,6 +126,10 @@ impl State {
             default_for.iter().find(|user| !add.contains(user) && !self.is_member(user, workspace, name))
         {
             return Err(Refusal::NotInTeam { user: user.chars().take(300).collect(), team: name.clone() });
+        }
+        if let Some(sizes) = vm_sizes {
+            check_limit("the number of VM sizes", sizes.len() as u64, agreed::QUOTA_SCOPES)?;
+            sizes.iter().try_for_each(|size| check_name("VM size", size))?;
         }
         let others = self.list_teams(workspace).filter(|(known, _)| known != name).count();
         check_limit("the number of teams", others as u64 + 1, agreed::TEAMS)?;
@@ -137,6 +149,12 @@ impl State {
         team.members.extend(add.iter().cloned());
         team.members.retain(|user| !remove.contains(user));
         team.is_closed = is_closed.unwrap_or(team.is_closed);
+        if let Some(price) = *max_price {
+            team.max_price = (price > 0).then_some(price);
+        }
+        if let Some(sizes) = vm_sizes {
+            team.vm_sizes.clone_from(sizes);
+        }
         if *deletes {
             of_workspace.remove(name);
             teams.retain(|_, of_workspace| !of_workspace.is_empty());

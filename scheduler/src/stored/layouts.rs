@@ -9,6 +9,7 @@ use crate::state::failures::PastAttempts;
 use crate::state::nodes::Node;
 use crate::state::pools::Pool;
 use crate::state::runs::{Attempt, Checkpoint, RunExtras};
+use crate::state::teams::DeclaredTeam;
 use tidegate_types::layout;
 
 layout!(State always {
@@ -48,6 +49,7 @@ layout!(State always {
     removed_budgets if !removed_budgets.is_empty(),
     unconfined if !unconfined.is_empty(),
     optional_gpus if !optional_gpus.is_empty(),
+    offers if !offers.is_empty(),
 });
 
 layout!(Pool always {
@@ -63,11 +65,18 @@ layout!(Pool always {
     is_pruned if *is_pruned,
     missing_tools if !missing_tools.is_empty(),
     predates_upgrade if *predates_upgrade,
+    offer if offer.is_some(),
 });
 
 layout!(Booking always { workspace, name, pool, holder, resources, windows, definition } then {
     is_personal if *is_personal,
     gpus_per_user if gpus_per_user.is_some(),
+});
+
+layout!(DeclaredTeam always { members, is_closed } then {
+    default_for if !default_for.is_empty(),
+    max_price if max_price.is_some(),
+    vm_sizes if !vm_sizes.is_empty(),
 });
 
 layout!(PreemptionClaim always { pool, since, nodes } then {
@@ -102,6 +111,9 @@ layout!(RunExtras always {
     backfill_time if backfill_time.is_some(),
     ranking_time if ranking_time.is_some(),
     is_team_assigned if *is_team_assigned,
+    has_resumed if *has_resumed,
+    save_interval if save_interval.is_some(),
+    merged if !merged.is_empty(),
 });
 
 layout!(Attempt always { slot, node, resources, devices, tries, placed, until, saved, stopping } then {

@@ -33,7 +33,7 @@ fn rent(cluster: &mut ManualCluster, command: RentalCommand) -> Result<Outcome, 
 
 fn with_account(limits: SpendingLimits) -> ManualCluster {
     let mut cluster = ManualCluster::new();
-    let config = AccountTerms { location: "here".into(), limits, max_vms: 4 };
+    let config = AccountTerms { location: "here".into(), limits, max_vms: 4, ..AccountTerms::default() };
     let account =
         RentalCommand::SetAccount { account: "sky".into(), terms: config, cluster: "c".into(), key: vec![1] };
     rent(&mut cluster, account).unwrap();

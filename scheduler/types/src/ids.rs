@@ -47,6 +47,11 @@ id!(
     "p"
 );
 id!(
+    /// The numeric id of an offer, which is a VM size in one tier of one region.
+    OfferId(u32),
+    "o"
+);
+id!(
     /// The numeric id of a node. Ids are never reused.
     NodeId(u64),
     "n"

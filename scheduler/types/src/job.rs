@@ -2,7 +2,7 @@
 
 use crate::build_tools::BuildTools;
 use crate::gpu_record::GpuRequirement;
-use crate::ids::{ContentId, FNV_OFFSET, PoolId, fnv1a};
+use crate::ids::{ContentId, FNV_OFFSET, OfferId, PoolId, fnv1a};
 use crate::machine::{Labels, MachineChoice, requirement_hash};
 use crate::partition::PartitionChoice;
 use crate::policy::{Gang, Serverless};
@@ -51,12 +51,12 @@ pub struct JobSettings {
     /// The minimum capacity of the machines that the run may use. It applies even if the run needs a whole machine.
     #[serde(default)]
     pub least_machine: Option<Box<Resources>>,
-    /// The VM sizes of further provider accounts, in addition to those of [`Scheduling::serverless`]. The state does
-    /// not store them.
+    /// The VM sizes of further provider accounts and of the other tier, in addition to those of
+    /// [`Scheduling::serverless`]. The state stores all of them as [`offers`](Self::offers).
     #[serde(default)]
     pub other_accounts: Vec<Serverless>,
-    /// The serverless pools to which the run may move, the best first, or empty for any. The core chooses these pools,
-    /// and ignores the value in a submission.
+    /// What stood for [`offers`](Self::offers) before machine version 8. The core ignores the value in a submission.
+    #[doc(hidden)]
     #[serde(default)]
     pub suitable_pools: Vec<PoolId>,
     /// The run's own stall rules. Each replaces the pool's rule of the same kind.
@@ -121,6 +121,30 @@ pub struct JobSettings {
     /// only behind other such runs, and otherwise starts without. The core adds the GPU to the run's need, and removes it.
     #[serde(default)]
     pub has_optional_gpu: bool,
+    /// The offers on which a run that names no pool may execute. The first has the tier that the job asks for. The core
+    /// fills this in, and ignores the value in a submission.
+    #[serde(default)]
+    pub offers: Vec<OfferId>,
+    /// The most that the run may pay for those offers.
+    #[serde(default)]
+    pub price_bound: PriceBound,
+    /// The time that the run waits for a low-priority VM before it may take a dedicated one.
+    #[serde(default)]
+    pub dedicated_after_time: Option<Millis>,
+    /// Whether the program continues from its saves, so that the run may be moved to cheaper VMs. If this is `None`, it
+    /// may once it has shown that.
+    #[serde(default)]
+    pub resumes: Option<bool>,
+}
+
+/// A bound on the part of a VM's price that one element of a serverless run pays.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct PriceBound {
+    /// The bound in millionths of a US dollar an hour, if the job or its team has one.
+    pub max: Option<u64>,
+    /// Whether the job names its price or its sizes. Otherwise the bound is at most twice the cheapest offer of a tier.
+    pub is_stated: bool,
 }
 
 /// A dependency that can be met while the other run goes on.

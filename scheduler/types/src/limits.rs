@@ -22,6 +22,8 @@ pub mod agreed {
     pub const FALLBACKS: usize = 16;
     /// The maximum number of VM sizes to choose from for a run that names no pool.
     pub const SIZES: usize = 32;
+    /// The maximum number of different offers that the state stores.
+    pub const OFFERS: usize = 50_000;
     /// The maximum number of elements of a run.
     pub const ELEMENTS: u32 = 10_000_000;
     /// The maximum size of a run's body, in bytes.

@@ -158,7 +158,7 @@ pub enum StopCause {
     Postponed,
     /// The deadline of its node's drain has passed.
     Drained,
-    /// The attempt's pool or provider account has reached a monthly spending limit that is a hard cap.
+    /// The attempt's pool or provider account has reached its monthly spending limit.
     Capped,
     /// The attempt has made no progress, or left its GPUs idle, for as long as a stall rule allows.
     Stalled,
@@ -172,6 +172,8 @@ pub enum StopCause {
     Growing,
     /// Its elastic gang restarts with fewer members, because a waiting run needs what the gang has borrowed.
     Shrinking,
+    /// The attempt has just saved, and continues where it costs less: on low-priority VMs, or beside other runs.
+    Economizing,
 }
 
 impl StopCause {
@@ -187,7 +189,7 @@ impl StopCause {
         match self {
             StopCause::Drained | StopCause::Capped => StopCause::NodeLeaving,
             StopCause::Booked | StopCause::Yielded | StopCause::Relocated => StopCause::Preempted,
-            StopCause::Growing | StopCause::Shrinking => StopCause::Preempted,
+            StopCause::Growing | StopCause::Shrinking | StopCause::Economizing => StopCause::Preempted,
             StopCause::Canceled
             | StopCause::Superseded
             | StopCause::NodeLeaving

@@ -162,7 +162,7 @@ pub enum Topology {
     Required,
 }
 
-/// The VM sizes that a run that names no pool may use. The run gets the cheapest size that quota allows.
+/// The VM sizes of one tier and region that a run that names no pool may use.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct Serverless {

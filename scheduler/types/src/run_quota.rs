@@ -224,6 +224,13 @@ pub struct TeamChange {
     /// The members whose choice of this team as their default is withdrawn.
     #[serde(default)]
     pub not_default_for: Vec<String>,
+    /// The most that an element of the team's serverless runs may cost, in millionths of a US dollar an hour. 0 removes
+    /// the bound, and `None` keeps it.
+    #[serde(default)]
+    pub max_price: Option<u64>,
+    /// The only VM sizes that the team's serverless runs may use. An empty list allows all, and `None` keeps the list.
+    #[serde(default)]
+    pub vm_sizes: Option<Vec<String>>,
 }
 
 impl TeamChange {

@@ -41,6 +41,15 @@ pub const PROVISIONAL_STEPS: u32 = 8;
 #[doc(hidden)]
 pub const PREPAID_CLAIMS: u32 = 8;
 
+/// The machine version from which serverless runs choose among offers, have bounds on their price, and move to cheaper
+/// VMs.
+#[doc(hidden)]
+pub const OFFERS: u32 = 8;
+
+/// The machine version from which `max_monthly_cost` stops runs, and running VMs follow their present price.
+#[doc(hidden)]
+pub const FIRM_LIMITS: u32 = 8;
+
 /// The machine version from which the records of GPUs say whether their foreign use is small.
 #[doc(hidden)]
 pub const SMALL_FOREIGN_USE: u32 = 8;

@@ -208,6 +208,7 @@ impl AccountSettings {
                 is_cap: self.stop_at_limit,
             },
             max_vms: self.max_vms,
+            serverless: Default::default(),
         }
     }
 

@@ -138,6 +138,7 @@ fn rate_reason(present: &IndexedFork, id: RunId, reason: &Blocker) -> Option<Rel
         Blocker::Booked { .. } => rate(RemovedObstacle::Bookings),
         Blocker::NamedMachines { leaves_none: false, .. } => rate(RemovedObstacle::Requirements),
         Blocker::Interrupted { .. } | Blocker::Yielded { .. } | Blocker::Moved { .. } => Relief::None,
+        Blocker::OtherOffers { .. } | Blocker::PriceBound { .. } => Relief::Partial,
         Blocker::OwnBooking { period, .. } if period.starts_in_ms > 0 => Relief::None,
         Blocker::Capacity { .. } | Blocker::Queue { .. } | Blocker::Shortage { .. } => Relief::InTurn,
         // The other reasons are stated only if the planner or its solver has met them.

@@ -1,8 +1,11 @@
 //! Keeps runs with a deadline on low-priority VMs while they are on schedule. A run that falls behind without a VM
-//! moves to a dedicated pool, and one that gets ahead there moves back.
+//! moves to a dedicated pool, and one that gets ahead there moves back. A run also moves once it has waited for the time
+//! in its `dedicated_after`.
 
-use super::routes::Routes;
-use super::run_moves::{MoveTarget, RunMoves, find_dedicated_pools, keep_permitted_pools};
+use super::routes::{Routes, waiting_since};
+use super::run_moves::{
+    MoveTarget, RunMoves, find_dedicated_pools, keep_permitted_pools, list_deadline_pools,
+};
 use crate::command::PlanCommand;
 use crate::ids::{PoolId, RunId};
 use crate::index::Index;
@@ -49,6 +52,8 @@ pub(super) fn keep_deadlines(moves: &mut RunMoves<'_>, plan: &mut Plan) {
         let others = &keep_permitted_pools(input.state, id, all);
 
         match pool.settings.tier {
+            // The serverless queue chooses the tier of its waiting runs.
+            _ if run.startable() > 0 && input.state.has_offer_of(id, Tier::Dedicated) => {}
             Tier::LowPriority if run.startable() > 0 => {
                 wait_or_move(moves, DeadlineRun { id, run, pool, others }, plan);
             }
@@ -71,7 +76,8 @@ pub(super) fn list_late_runs<'a>(
     let state = input.state;
     let mut dedicated: DedicatedPools<'_> = BTreeMap::new();
     let mut late = Vec::new();
-    for id in index.runs_with_deadline(input.now).take(RUNS_PER_PASS) {
+    let runs = index.runs_with_deadline(input.now).take(RUNS_PER_PASS);
+    for id in runs.filter(|id| !state.has_offer_of(*id, Tier::Dedicated)) {
         let Some(run) = must_exist(state.run(id)).filter(|run| run.startable() > 0) else { continue };
         let Some(pool) = state.pool(run.pool).filter(|pool| pool.settings.tier == Tier::LowPriority) else {
             continue;
@@ -117,26 +123,53 @@ fn move_time(dedicated: &[(PoolId, &Pool)]) -> Option<Millis> {
     dedicated.iter().map(|(_, other)| other.usual_boot_time()).max()
 }
 
-/// Moves a run that waits for a low-priority VM to a dedicated pool, once the run is behind schedule and no VM is
-/// coming for it.
+/// How much a run that waits for a low-priority VM needs a dedicated one.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Urgency {
+    None,
+    /// The run takes one unless a low-priority VM is coming.
+    Behind,
+    /// Booting nodes may go to other runs, so a run with no slack before its deadline does not wait for them.
+    Last,
+}
+
+/// Returns the urgency of the waiting run `id`, which could move to `pools`, and schedules a pass for when that rises.
+pub(crate) fn find_urgency(
+    input: &PlanInput<'_>,
+    (id, run): (RunId, &Run),
+    pools: &[(PoolId, &Pool)],
+    plan: &mut Plan,
+) -> Urgency {
+    let mut urgency = Urgency::None;
+    if let Some(time) = input.state.find_spot_patience(id) {
+        let due = waiting_since(run).after(time);
+        if due <= input.now {
+            urgency = Urgency::Behind;
+        } else {
+            plan.look_again_at(due);
+        }
+    }
+
+    let Some(deadline) = move_time(pools).and_then(|change| deadline(run, change)) else { return urgency };
+    let done = worked(run);
+    let passed = input.now.since(run.queued);
+    if !deadline.is_behind(done, passed) || mutants::is(Mutant::MissDeadline) {
+        plan.look_again_at(run.queued.after(deadline.behind_after(done)).after(Millis(1)));
+        return urgency;
+    }
+    if deadline.is_last(done, passed) { Urgency::Last } else { Urgency::Behind }
+}
+
+/// Moves a run that waits for a low-priority VM to a dedicated pool, once its urgency calls for that.
 fn wait_or_move(
     moves: &mut RunMoves<'_>,
     DeadlineRun { id, run, pool, others }: DeadlineRun<'_>,
     plan: &mut Plan,
 ) {
-    let input = moves.input;
-    let Some(deadline) = move_time(others).and_then(|change| deadline(run, change)) else { return };
-    let done = worked(run);
-    let passed = input.now.since(run.queued);
-    let mut is_behind = deadline.is_behind(done, passed);
-    if mutants::is(Mutant::MissDeadline) {
-        is_behind = false;
-    }
-
-    if !is_behind {
-        plan.look_again_at(run.queued.after(deadline.behind_after(done)).after(Millis(1)));
+    if find_urgency(moves.input, (id, run), others, plan) == Urgency::None {
         return;
     }
+
     plan.waits = true;
     if !is_coming(moves, run, pool) {
         moves.move_run(id, others, MoveTarget::AnyNodes, plan);
@@ -186,9 +219,13 @@ fn return_to_low_priority(input: &PlanInput<'_>, id: RunId, run: &Run, pool: &Po
     let state = input.state;
     let Some(from) = settings.cheaper.filter(|from| state.may_choose_pool(*from)) else { return };
     let Some(cheaper) = state.pool(from) else { return };
+    if (1..cheaper.settings.size.hourly_price_micros).contains(&pool.settings.size.hourly_price_micros) {
+        return;
+    }
 
     // The run must not count as behind once it is back, so take the longest time with which any rule judges it there.
     let mut pools = find_dedicated_pools(state, cheaper);
+    pools.extend(list_deadline_pools(state, id, cheaper));
     pools.extend(Routes::new(input).find_fallbacks(from));
     pools.extend([(from, cheaper), (run.pool, pool)]);
     let Some(change) = move_time(&pools) else { return };

@@ -15,6 +15,7 @@ use crate::plan::queue::queue_walk::QueueWalk;
 use crate::plan::scaling::pool_growth::{Growth, is_served_by_new_nodes};
 use crate::plan::scenario::PoolScenario;
 use crate::resources::Tier;
+use crate::state::nodes::{Draining, Node, NodePhase};
 use crate::state::pools::Pool;
 use crate::state::runs::Run;
 use crate::time::Millis;
@@ -28,6 +29,8 @@ const GUESTS_PER_PASS: usize = 128;
 /// The time for which a guest that has not started since its move stays in its pool. A provider that keeps failing would
 /// otherwise send it back and forth.
 const SETTLE_TIME: Millis = Millis::seconds(30);
+/// The time for which runs wait until the cloud has deleted a VM, so that their pool can replace it.
+const REPLACEMENT_TIME: Millis = Millis::seconds(300);
 
 /// A pool that has runs which may have to leave it.
 pub(super) struct Overflow {
@@ -60,7 +63,7 @@ impl Overflow {
         let may_fall_back = !pool.settings.policy.fallbacks.is_empty()
             && (unplaced.has_limited
                 || unplaced.first_gang.is_some()
-                || (!unplaced.is_empty() && !gets_nodes(id, pool, nodes, growth)));
+                || (!unplaced.is_empty() && !gets_nodes(input, (id, pool), nodes, growth)));
         let leaving = match unplaced.head {
             _ if !may_fall_back => LeavingRuns::None,
             Some((head, _)) if !waits_for_nodes(input, head, nodes, growth) => LeavingRuns::All,
@@ -84,7 +87,8 @@ pub(super) fn fall_back(moves: &mut RunMoves<'_>, Overflow { pool: id, leaving }
 
     // Runs that were evicted too often go to dedicated VMs.
     if pool.settings.tier == Tier::LowPriority {
-        for run in queue.evicted_too_often().take(MOVES_PER_PASS) {
+        let runs = queue.evicted_too_often().take(MOVES_PER_PASS);
+        for run in runs.filter(|run| !state.has_offer_of(*run, Tier::Dedicated)) {
             let dedicated = keep_permitted_pools(state, run, &find_dedicated_pools(state, pool));
             moves.move_run(run, &dedicated, MoveTarget::AnyNodes, plan);
         }
@@ -125,16 +129,38 @@ fn is_settled(input: &PlanInput<'_>, id: RunId, run: &Run) -> bool {
     moved.is_none_or(|moved| run.waits_since > moved || moved.after(SETTLE_TIME) <= input.now)
 }
 
-/// Returns `true` if `pool` has requested nodes that are not ready yet, or can request some.
-fn gets_nodes(id: PoolId, pool: &Pool, nodes: &Nodes, growth: &mut Growth<'_>) -> bool {
-    nodes.pool(id).is_some_and(|nodes| nodes.coming().next().is_some()) || growth.nodes(id, pool) > 0
+/// Returns `true` if `pool` has requested nodes that are not ready yet, or can request some now or soon.
+fn gets_nodes(
+    input: &PlanInput<'_>,
+    (id, pool): (PoolId, &Pool),
+    nodes: &Nodes,
+    growth: &mut Growth<'_>,
+) -> bool {
+    nodes.pool(id).is_some_and(|nodes| nodes.coming().next().is_some())
+        || growth.nodes(id, pool) > 0
+        || count_replacements(input, (id, pool), nodes) > 0
+}
+
+/// Counts the low-priority VMs that `pool` can request as soon as those that it has just lost are gone. An evicted run
+/// waits for that, because a fallback may cost several times as much.
+fn count_replacements(input: &PlanInput<'_>, (id, pool): (PoolId, &Pool), nodes: &Nodes) -> u64 {
+    let state = input.state;
+    if pool.settings.tier == Tier::Dedicated || state.has_failed(pool) || !state.may_choose_pool(id) {
+        return 0;
+    }
+    let is_replaced = |node: &Node| {
+        let is_going =
+            matches!(node.phase, NodePhase::Draining { why: Draining::Evicted } | NodePhase::Leaving);
+        node.pool == id && is_going && input.now.since(node.since) < REPLACEMENT_TIME
+    };
+    nodes.leaving_nodes().filter(|node| state.node(*node).is_some_and(is_replaced)).count() as u64
 }
 
 /// Returns `true` if new nodes of its present pool will let the run `id` start, which therefore does not move.
 fn waits_for_nodes(input: &PlanInput<'_>, id: RunId, nodes: &Nodes, growth: &mut Growth<'_>) -> bool {
     let Some(run) = must_exist(input.state.run(id)) else { return false };
     let Some(pool) = input.state.pool(run.pool) else { return false };
-    if !gets_nodes(run.pool, pool, nodes, growth) {
+    if !gets_nodes(input, (run.pool, pool), nodes, growth) {
         return false;
     }
     let timeline = PoolTimeline::new(list_planned(input, run.pool));
@@ -142,7 +168,8 @@ fn waits_for_nodes(input: &PlanInput<'_>, id: RunId, nodes: &Nodes, growth: &mut
     let view = PoolInPass { input, id: run.pool, pool, nodes };
     let mut scenario = PoolScenario::new(view, &timeline, input.silent, None);
     scenario.quota.clone_from(&growth.quota);
-    is_served_by_new_nodes(&scenario, Eligibility::new(id, &demand), &demand, growth.nodes(run.pool, pool))
+    let new_nodes = growth.nodes(run.pool, pool) + count_replacements(input, (run.pool, pool), nodes);
+    is_served_by_new_nodes(&scenario, Eligibility::new(id, &demand), &demand, new_nodes)
 }
 
 /// Decides the moves of one stage of a pass.

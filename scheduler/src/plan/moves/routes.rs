@@ -90,18 +90,15 @@ pub(super) fn fallback_delay(state: &State, pool: PoolId) -> Millis {
 
 /// Returns the time at which the current wait of `run` started. A promotion resets `waits_since`, but must not restart
 /// the fallback delay.
-fn waiting_since(run: &Run) -> Millis {
+pub(super) fn waiting_since(run: &Run) -> Millis {
     if run.band > Band::of(run.priority) { run.queued } else { run.waits_since }
 }
 
-/// Returns the fallbacks in `all` that suit `run`, in order of preference. The pools that an operator has added come
-/// first.
-///
-/// A serverless run has its own order of the serverless pools, and another run may have added sizes with a different
-/// GPU model.
+/// Returns the fallbacks in `all` that suit `run`. Before machine version 8, runs with other needs add their sizes to the
+/// fallbacks of a serverless pool.
 fn find_suitable<'a>(state: &State, run: RunId, all: &[(PoolId, &'a Pool)]) -> Vec<(PoolId, &'a Pool)> {
     let suitable = state.settings(run).map_or(&[][..], |settings| &settings.suitable_pools);
-    let own = suitable.iter().filter_map(|wanted| all.iter().find(|(id, _)| id == wanted));
-    let of_operator = all.iter().filter(|(_, pool)| suitable.is_empty() || !pool.is_serverless());
-    of_operator.chain(own).copied().collect()
+    let suits =
+        |(id, pool): &(PoolId, &Pool)| suitable.is_empty() || !pool.is_serverless() || suitable.contains(id);
+    all.iter().copied().filter(suits).collect()
 }

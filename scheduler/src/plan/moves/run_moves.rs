@@ -6,6 +6,7 @@ use crate::ids::{PoolId, RunId};
 use crate::index::Index;
 use crate::limits::agreed;
 use crate::mutants::{self, Mutant};
+use crate::plan::offers::PRICE_FACTOR;
 use crate::plan::pass::{Plan, PlanInput};
 use crate::plan::placement::constraints::PoolConstraints;
 use crate::plan::scaling::node_count::elements_per_node;
@@ -36,14 +37,17 @@ pub(crate) fn find_dedicated_pools<'a>(state: &'a State, pool: &Pool) -> Vec<(Po
     dedicated
 }
 
-/// Returns the pools among `dedicated` that the run `id` may use: those to which its owner could submit it, and those that
-/// an operator has made fallbacks of its pool.
+/// Returns the pools among `dedicated` that the run `id` may use: those that an operator has made fallbacks of its pool, and
+/// those to which its owner could submit it, unless they are out of proportion.
 pub(crate) fn keep_permitted_pools<'a>(
     state: &State,
     id: RunId,
     dedicated: &[(PoolId, &'a Pool)],
 ) -> Vec<(PoolId, &'a Pool)> {
-    let own = [state.run(id).map(|run| run.pool), state.home_pool(id)];
+    let own = [state.home_pool(id), state.run(id).map(|run| run.pool)];
+    let Some(home) = own.iter().flatten().copied().find(|own| state.pool(*own).is_some()) else {
+        return Vec::new();
+    };
     let is_fallback = |to: PoolId| {
         own.iter().flatten().filter_map(|own| state.pool(*own)).any(|pool| {
             let mut names = pool.settings.policy.fallbacks.iter();
@@ -54,16 +58,59 @@ pub(crate) fn keep_permitted_pools<'a>(
     let mut permitted = dedicated.to_vec();
     permitted.retain(|(to, _)| {
         let entry = QueueEntry { pool: Some(*to), ..state.start_entry_of(id) };
-        state.check_queue_access(entry).is_ok() || is_fallback(*to) || mutants::is(Mutant::MoveToForeignPool)
+        let is_open = state.check_queue_access(entry).is_ok() || mutants::is(Mutant::MoveToForeignPool);
+        is_fallback(*to) || (is_open && is_alike(state, home, *to))
     });
+
+    let price = |pool: &Pool| pool.settings.size.hourly_price_micros;
+    let cheapest =
+        permitted.iter().map(|(_, pool)| price(pool)).filter(|price| *price > 0).min().unwrap_or(0);
+    permitted.retain(|(to, pool)| price(pool) <= PRICE_FACTOR * cheapest || is_fallback(*to));
     permitted
 }
 
-/// Lists the dedicated pools that would take the run `id` of `pool` once it falls behind its deadline.
+/// Returns whether the pool `to` can stand in for `home` although nobody has named it. Runs on rented VMs do not move to
+/// other machines, and a run does not get far more GPUs than it had.
+fn is_alike(state: &State, home: PoolId, to: PoolId) -> bool {
+    let is_rented = |pool| state.rentals().pool(pool).is_some();
+    let gpus = |pool| state.pool(pool).map_or(0, |pool| u64::from(pool.capacity().gpu_milli));
+    (is_rented(to) || !is_rented(home)) && gpus(to) <= PRICE_FACTOR * gpus(home)
+}
+
+/// Lists the pools that would take the run `id` of `pool` once it falls behind its deadline. Those of a serverless run may
+/// not exist yet, so all its pools stand in for them.
 pub(crate) fn list_deadline_pools<'a>(state: &'a State, id: RunId, pool: &Pool) -> Vec<(PoolId, &'a Pool)> {
+    if state.has_offer_of(id, Tier::Dedicated) {
+        return state.list_offer_pools(id);
+    }
     let mut pools = keep_permitted_pools(state, id, &find_dedicated_pools(state, pool));
     pools.retain(|(to, _)| state.meets_limits_of(id, *to));
     pools
+}
+
+/// Checks that the pool `to` could ever take the run `id`, which has `demand`.
+pub(crate) fn check_pool(
+    state: &State,
+    id: RunId,
+    demand: &Demand,
+    (to, pool): (PoolId, &Pool),
+) -> Result<(), MoveObstacle> {
+    if !state.may_choose_pool(to) {
+        return Err(MoveObstacle::Closed);
+    }
+    if !pool.can_hold(&demand.need) {
+        return Err(MoveObstacle::TooSmall);
+    }
+    if demand.require != 0 && !state.machines().has_pool(to) && !state.matches_vms(to, id) {
+        return Err(MoveObstacle::Labels);
+    }
+    if state.lacks_tools_for(pool, id) {
+        return Err(MoveObstacle::BuildTools);
+    }
+    if state.has_run_rules(to) && !state.meets_limits_of(id, to) {
+        return Err(MoveObstacle::Limits);
+    }
+    Ok(())
 }
 
 /// The reason why a run cannot move to a pool.
@@ -255,21 +302,7 @@ impl<'a> RunMoves<'a> {
             .filter(|run| run.elements.counts().placed == 0)
             .ok_or(MoveObstacle::PartlyPlaced)?;
         let demand = run.demand();
-        if !state.may_choose_pool(to) {
-            return Err(MoveObstacle::Closed);
-        }
-        if !pool.can_hold(&demand.need) {
-            return Err(MoveObstacle::TooSmall);
-        }
-        if demand.require != 0 && !state.machines().has_pool(to) && !state.matches_vms(to, id) {
-            return Err(MoveObstacle::Labels);
-        }
-        if state.lacks_tools_for(pool, id) {
-            return Err(MoveObstacle::BuildTools);
-        }
-        if !state.meets_limits_of(id, to) {
-            return Err(MoveObstacle::Limits);
-        }
+        check_pool(state, id, &demand, (to, pool))?;
         if mutants::is(Mutant::MoveToFullPool) {
             return Ok(Arrival::default());
         }

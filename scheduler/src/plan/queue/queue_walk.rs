@@ -96,7 +96,35 @@ impl<'q, T> QueueWalk<'q, T> {
         pool: &Pool,
         parts: impl Iterator<Item = (&'q Lane, Rank, T)>,
     ) -> Self {
-        let order = pool.settings.order;
+        let mut walk = QueueWalk::group(pool.settings.order, parts);
+        if walk.is_shared() {
+            walk.load_shares(&PoolShares::new(input, pool));
+            let first = walk.people[0].parts.peek().and_then(|part| input.state.run(part.rank.run()));
+            walk.pinned = first.and_then(|run| input.state.pinned_run(run.pool));
+        }
+        walk.assign_turns();
+        walk
+    }
+
+    /// Creates a walk over the `parts` of several queues. `find_share` returns the share of a team, or of one of its users.
+    pub(crate) fn across_pools(
+        parts: impl Iterator<Item = (&'q Lane, Rank, T)>,
+        find_share: impl Fn(&str, Option<&str>) -> Ratio,
+    ) -> Self {
+        let mut walk = QueueWalk::group(QueueOrder::People, parts);
+        if walk.is_shared() {
+            for people in walk.people.chunk_by_mut(|one, other| one.team == other.team) {
+                walk.teams[people[0].team].share = find_share(people[0].lane.team(), None);
+                for person in people {
+                    person.share = find_share(person.lane.team(), Some(person.lane.user()));
+                }
+            }
+        }
+        walk.assign_turns();
+        walk
+    }
+
+    fn group(order: QueueOrder, parts: impl Iterator<Item = (&'q Lane, Rank, T)>) -> Self {
         let mut people = Vec::<PersonTurns<'q, T>>::new();
         let mut teams = Vec::new();
 
@@ -124,7 +152,7 @@ impl<'q, T> QueueWalk<'q, T> {
             }
         }
 
-        let mut walk = QueueWalk {
+        QueueWalk {
             people,
             teams,
             order: BinaryHeap::new(),
@@ -132,14 +160,7 @@ impl<'q, T> QueueWalk<'q, T> {
             deferred: Vec::new(),
             sort_key: None,
             pinned: None,
-        };
-        if walk.is_shared() {
-            walk.load_shares(&PoolShares::new(input, pool));
-            let first = walk.people[0].parts.peek().and_then(|part| input.state.run(part.rank.run()));
-            walk.pinned = first.and_then(|run| input.state.pinned_run(run.pool));
         }
-        walk.assign_turns();
-        walk
     }
 
     /// Looks up the shares that will be compared: those of several teams, and those of several people in one team.

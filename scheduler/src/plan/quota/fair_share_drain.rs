@@ -382,7 +382,7 @@ impl<'a> DrainSearch<'a> {
 pub(crate) fn cancel_unneeded_drains(input: &PlanInput<'_>, mut projected: ProjectedQuota, plan: &mut Plan) {
     let state = input.state;
     let now = input.moment();
-    let is_unused = |node: &NodeId| !projected.gone.contains(node);
+    let is_unused = |node: &NodeId| !projected.gone.contains(node) && !plan.giving_way.contains(node);
     let mut stays: Vec<NodeId> = projected.slow.values().flatten().copied().filter(is_unused).collect();
     let draining: Vec<NodeId> = projected.draining.iter().copied().filter(is_unused).collect();
     for node in draining.into_iter().rev() {

@@ -115,7 +115,7 @@ pub(crate) fn elements_on(capacity: &Resources, need: &Need) -> u32 {
 ///
 /// A share must fit on one GPU, but only the sum over all GPUs is known. The whole GPUs in that sum are counted as free
 /// ones, and the remainder as one more.
-fn times(free: &Resources, part: &Resources) -> u64 {
+pub(crate) fn times(free: &Resources, part: &Resources) -> u64 {
     match part.gpu_milli {
         milli @ 1..1000 => {
             let rest = Resources { gpu_milli: 0, ..*part };
@@ -132,7 +132,7 @@ fn add(open: &mut BTreeMap<Resources, u64>, free: Resources, count: u64) {
     }
 }
 
-fn free_after(free: &Resources, part: &Resources, times: u64) -> Resources {
+pub(crate) fn free_after(free: &Resources, part: &Resources, times: u64) -> Resources {
     let less = |have: u64, each: u64| have.saturating_sub(each.saturating_mul(times));
     Resources {
         vcpu: less(free.vcpu.into(), part.vcpu.into()) as u32,

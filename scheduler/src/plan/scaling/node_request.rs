@@ -1,7 +1,17 @@
 //! Defines `NodeRequest`, a pool's request for more nodes.
 
 use crate::ids::{PoolId, RunId};
+use crate::index::PoolNodes;
+use crate::plan::pass::PlanInput;
+use crate::state::pools::Pool;
 use crate::state::quota::Account;
+use crate::time::Millis;
+
+/// The number of consecutive failures to get a node after which a pool may not take nodes from other accounts.
+const MAX_FAILURES: u32 = 3;
+/// The time after which a failing pool may take nodes from other accounts again, if it has made no retry since its next
+/// retry was due.
+const FAILURE_COOLDOWN: Millis = Millis::seconds(900);
 
 #[derive(Clone, Debug)]
 pub(crate) struct NodeRequest {
@@ -27,6 +37,40 @@ pub(crate) struct NodeRequest {
 }
 
 impl NodeRequest {
+    /// Creates a request for one node of `pool`, which keeps `serving` of its `nodes`.
+    pub(crate) fn new(
+        input: &PlanInput<'_>,
+        id: PoolId,
+        pool: &Pool,
+        serving: u32,
+        nodes: Option<&PoolNodes>,
+    ) -> NodeRequest {
+        let state = input.state;
+
+        // Cordoned nodes still hold quota, so they count towards the pool's share, as they do towards its owner's.
+        let vcpu = u64::from(pool.capacity().vcpu);
+        let cordoned = nodes.map_or(0, |nodes| nodes.cordoned().count() as u64);
+        let has = vcpu * (u64::from(serving) + cordoned);
+
+        // A pool that keeps failing takes no nodes from other accounts for a while.
+        let refusals = state.scarce().of(pool).map_or(0, |(_, scarce)| scarce.refusals);
+        let may_take = pool.boot_failures.max(refusals) < MAX_FAILURES
+            || state.retry_at(pool).after(FAILURE_COOLDOWN) <= input.now;
+
+        NodeRequest {
+            pool: id,
+            account: pool.account(),
+            vcpu,
+            batch: 1,
+            nodes: 1,
+            has,
+            may_take,
+            unclaimed: 0,
+            gang: None,
+            is_for_stops: false,
+        }
+    }
+
     /// Returns the number of vCPUs in one batch.
     pub(crate) fn batch_vcpu(&self) -> u64 {
         self.vcpu * self.batch

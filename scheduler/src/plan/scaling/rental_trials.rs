@@ -90,9 +90,11 @@ pub(super) fn choose_rentals(
     let ScaledPool { id, pool, nodes, queues, elastic, growth } = scaled;
     let view = PoolInPass { input, id, pool, nodes };
 
+    // The serverless queue rents for the single runs of an offer's pool.
+    let max_singles = if pool.offer.is_some() { 0 } else { u64::MAX };
+
     // Each round that fails lowers a number of gangs or of nodes, or uses up one of the extra nodes.
-    let mut corrections =
-        RentalCorrections { gangs: BTreeMap::new(), max_singles: u64::MAX, max_elastic: u64::MAX };
+    let mut corrections = RentalCorrections { gangs: BTreeMap::new(), max_singles, max_elastic: u64::MAX };
     let mut base = None;
     loop {
         let mut wanted = count_wanted_nodes(view, unplaced, supply, below_min, &corrections, plan);

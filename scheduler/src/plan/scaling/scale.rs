@@ -19,12 +19,6 @@ use crate::state::rentals::RentedPool;
 use crate::time::Millis;
 use std::collections::{BTreeMap, BTreeSet};
 
-/// The number of consecutive failures to get a node after which a pool may not take nodes from other accounts.
-const MAX_FAILURES: u32 = 3;
-/// The time after which a failing pool may take nodes from other accounts again, if it has made no retry since its next
-/// retry was due.
-const FAILURE_COOLDOWN: Millis = Millis::seconds(900);
-
 /// A pool whose size is being decided.
 #[derive(Clone, Copy)]
 pub(crate) struct ScaledPool<'a> {
@@ -287,27 +281,8 @@ fn plan_node_requests(
     let mut wanted = choose_rentals(input, scaled, unplaced, supply, below_min, plan);
     wanted.gangs.retain(|batch| batch.nodes > 0);
 
-    // Cordoned nodes still hold quota, so they count towards the pool's share, as they do towards its owner's.
-    let vcpu = u64::from(pool.capacity().vcpu);
-    let cordoned = nodes.map_or(0, |nodes| nodes.cordoned().count() as u64);
-    let has = vcpu * (u64::from(serving) + cordoned);
-
-    // A pool that keeps failing takes no nodes from other accounts for a while.
-    let refusals = state.scarce().of(pool).map_or(0, |(_, scarce)| scarce.refusals);
-    let may_take =
-        pool.boot_failures.max(refusals) < MAX_FAILURES || retry_at.after(FAILURE_COOLDOWN) <= input.now;
-    let request = |nodes, batch| NodeRequest {
-        pool: id,
-        account: pool.account(),
-        vcpu,
-        batch,
-        nodes,
-        has,
-        may_take,
-        unclaimed: 0,
-        gang: None,
-        is_for_stops: false,
-    };
+    let plain = NodeRequest::new(input, id, pool, serving, nodes);
+    let request = |nodes, batch| NodeRequest { nodes, batch, ..plain.clone() };
 
     if is_probing {
         let wants_any = wanted.singles > 0 || wanted.optional > 0 || !wanted.gangs.is_empty();
@@ -381,7 +356,7 @@ fn release_idle(
             serving -= 1;
             continue;
         }
-        if unplaced.kept.contains(&node) || input.silent.contains(&node) {
+        if unplaced.kept.contains(&node) || plan.spared.contains(&node) || input.silent.contains(&node) {
             continue;
         }
         // The waiting runs would request this node again, and be told that they start on its successor.

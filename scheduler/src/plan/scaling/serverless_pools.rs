@@ -1,15 +1,41 @@
-//! Deletes serverless pools, which were created for runs that name no pool, once they have been empty for as long as
-//! ended runs are kept. Until then their runs can be retried.
+//! Keeps an account's warm VMs, and deletes serverless pools once they have been empty for as long as ended runs are
+//! kept. Until then their runs can be retried.
 
 use crate::command::ClientCommand;
+use crate::index::Index;
 use crate::plan::pass::{Plan, PlanInput};
 use crate::resources::Tier;
 use crate::state::pools::Pool;
 use crate::state::quota::DecayingUse;
 use crate::time::Millis;
+use std::collections::BTreeSet;
 
 /// The minimum time for which a serverless pool is kept without a run or a node.
 const UNUSED: Millis = Millis::seconds(24 * 3600);
+
+/// Spares as many idle serverless VMs as each account keeps warm, those that were used last.
+pub(crate) fn keep_warm(input: &PlanInput<'_>, index: &Index, plan: &mut Plan) {
+    let state = input.state;
+    for (name, account) in state.rentals().accounts() {
+        let count = account.terms.serverless.warm_vms as usize;
+        if count == 0 {
+            continue;
+        }
+
+        let mut idle = BTreeSet::new();
+        for (id, _) in state.pools().filter(|(_, pool)| pool.offer.is_some() && pool.settings.region == name)
+        {
+            let nodes = index.pool_nodes(id).into_iter().flat_map(|nodes| nodes.idle().rev().take(count));
+            idle.extend(nodes.map(|(since, node)| (since, node, id)));
+        }
+
+        // A VM of another pool may take a warm one's place, so keep planning its pool.
+        for (_, node, pool) in idle.into_iter().rev().take(count) {
+            plan.spared.insert(node);
+            plan.holds.insert(pool);
+        }
+    }
+}
 
 /// Proposes the deletion of unused serverless pools. The deletion is a client command, so it is refused if a
 /// run was submitted in the meantime.

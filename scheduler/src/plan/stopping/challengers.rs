@@ -95,7 +95,8 @@ fn list_attempts<'a>(
             return None;
         }
         let run = must_exist(state.run(attempt.slot.run))?;
-        (run.pool == view.id).then_some((fence, attempt, run))
+        (run.pool == view.id && state.find_host_pool(attempt, run) == view.id)
+            .then_some((fence, attempt, run))
     })
 }
 

@@ -19,7 +19,7 @@ pub fn find_fresh_time(share: Millis) -> Millis {
 }
 
 /// Returns whether the run `id` can be stopped and resumed with no effect other than the delay.
-pub(super) fn is_interruptible(state: &State, id: RunId) -> bool {
+pub(crate) fn is_interruptible(state: &State, id: RunId) -> bool {
     let is_attended = state.settings(id).is_some_and(|settings| settings.is_session || settings.is_service);
     // A parent may have lent its place to its children, and a run with a deadline cannot afford to wait.
     let is_tied = state.trees.open_children(id) > 0 || state.run(id).is_none_or(|run| run.is_timed());
@@ -40,7 +40,7 @@ pub(super) fn is_fresh(attempt: &Attempt, share: Millis, now: Millis) -> bool {
 
 /// Returns whether `attempt` has saved so recently that it may move. A move needs no turn, so the time for which the
 /// attempt had run at that save takes its place.
-pub(super) fn is_fresh_for_move(attempt: &Attempt, now: Millis) -> bool {
+pub(crate) fn is_fresh_for_move(attempt: &Attempt, now: Millis) -> bool {
     attempt.find_last_save().is_some_and(|saved| is_fresh(attempt, saved.since(attempt.placed), now))
 }
 

@@ -56,7 +56,9 @@ impl State {
             return sums;
         };
         for (_, attempt) in self.attempts() {
-            if let Some(run) = self.run(attempt.slot.run).filter(|run| run.pool == id) {
+            if let Some(run) =
+                self.run(attempt.slot.run).filter(|run| self.find_host_pool(attempt, run) == id)
+            {
                 let person = (run.team().into(), principal::user_of(self.owner(attempt.slot.run)).into());
                 *sums.entry(person).or_default() += attempt.resources.dominant_part(pool.capacity());
             }

@@ -57,7 +57,7 @@ impl State {
                 self.set_gpu_drain(*node, *device, reason.as_deref(), context)
             }
             Cmd::Booking(command) => self.change_booking(command, context),
-            Cmd::ConfirmProgress { fence } => self.confirm_progress(*fence),
+            Cmd::ConfirmProgress { fence } => self.confirm_progress(*fence, context),
             Cmd::Keep { workspace, run, until } => self.keep(workspace, run, *until, context),
             Cmd::Hold { workspace, run, held } => self.hold(workspace, run, *held, context),
             Cmd::SetRun { workspace, run, settings } => self.set_run(workspace, run, settings, context),

@@ -44,9 +44,15 @@ impl State {
         Some(())
     }
 
-    /// Removes an element's yields and moves from its count of preemptions, because the element has shown that it loads
-    /// its checkpoint.
-    pub(super) fn confirm_progress(&mut self, fence: Fence) -> CommandReply {
+    /// Records that an element has shown that it loads its checkpoint, and removes its yields and moves from its count of
+    /// preemptions.
+    pub(super) fn confirm_progress(&mut self, fence: Fence, context: &mut ApplyContext<'_>) -> CommandReply {
+        if self.has_reached(migration::OFFERS)
+            && let Some(id) = self.attempt(fence).map(|attempt| attempt.slot.run)
+        {
+            self.change_extras(id, &|extras| extras.has_resumed = true, context);
+            context.touch(IndexUpdate::Run(id));
+        }
         for fence in self.gang_members(fence).map(|(member, _)| member).collect::<Vec<_>>() {
             if let Some(tries) = self.attempts.get_mut(&fence).map(|attempt| &mut attempt.tries) {
                 tries.earlier = tries.earlier.saturating_add(std::mem::take(&mut tries.yielded).into());
@@ -75,7 +81,8 @@ impl State {
     pub(super) fn on_checkpoint_stored(&mut self, id: RunId, context: &mut ApplyContext<'_>) {
         let Some(run) = self.run(id).filter(|_| self.has_reached(migration::BOOKINGS)) else { return };
         let options = self.pool_options.get(&run.pool);
-        if options.is_some_and(|options| options.yield_after.is_some() || options.defragments) {
+        let may_yield = options.is_some_and(|options| options.yield_after.is_some() || options.defragments);
+        if may_yield || self.is_known_to_resume(id) {
             context.touch(IndexUpdate::Pool(run.pool));
         }
         let choice = self.settings(id).and_then(|settings| settings.crosses_bookings);

@@ -30,6 +30,9 @@ impl State {
         let is_new = !had_notice || !self.has_reached(migration::EVICTIONS_ONCE);
         if let Some(pool) = self.pools.get_mut(&node.pool).filter(|_| is_new) {
             pool.evictions += 1;
+            if let Some(offer) = pool.offer.as_ref().and_then(|held| self.offers.get_mut(&held.id)) {
+                offer.evictions.add_eviction(self.now);
+            }
         }
         if let Some(pool) = self.rentals.pools.get_mut(&node.pool) {
             pool.evicted.insert(node.domain.to_string(), self.now);
@@ -207,6 +210,7 @@ impl State {
     ) {
         let now = self.now;
         let keeps_stored_time = self.has_reached(migration::STORED_SAVE_TIMES);
+        let keeps_interval = self.has_reached(migration::OFFERS);
         let Some(attempt) = self.attempts.get_mut(&fence) else { return };
         let previous @ Attempt { slot, node, .. } = attempt.clone();
         let Some(run) = self.runs.get_mut(slot.run) else { return };
@@ -219,6 +223,9 @@ impl State {
         let counts = extras.deadline.is_some() && !mutants::is(Mutant::LoseWork);
         if is_save && is_new && slot.element == 0 && counts {
             extras.worked = extras.worked.after(saved.since(attempt.saved));
+        }
+        if is_save && is_new && keeps_interval {
+            extras.save_interval = Some(saved.since(attempt.saved));
         }
         if is_save && (is_new || attempt.saved == attempt.placed) {
             attempt.saved = saved;

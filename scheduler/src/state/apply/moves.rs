@@ -1,11 +1,15 @@
-//! Applies moves of runs to other pools.
+//! Applies moves of runs to other pools, and to cheaper VMs.
 
 use super::stops::StopRequest;
 use super::{ApplyContext, IndexUpdate, State};
+use crate::command::{Place, Relocation, RelocationPurpose};
 use crate::event::What;
 use crate::ids::{Fence, PoolId, RunId};
 use crate::message::StopCause;
 use crate::resources::Tier;
+use crate::state::claims::PreemptionClaim;
+use crate::state::migration;
+use crate::state::runs::{Attempt, Run};
 
 impl State {
     /// Stops all elements of a run, so that it can return to cheaper VMs.
@@ -28,15 +32,85 @@ impl State {
         }
     }
 
-    /// Queues a run for another pool of its workspace. None of its elements may be on a node.
-    pub(super) fn move_run(&mut self, id: RunId, to: PoolId, context: &mut ApplyContext<'_>) -> Option<()> {
-        let run = self.runs.get(id).filter(|run| run.ended.is_none() && run.pool != to)?;
-        if run.elements.counts().placed > 0 || run.cancel_requested {
+    /// Stops a run that has just saved, and stores its claim on a cheaper place.
+    pub(super) fn relocate(&mut self, relocation: &Relocation, context: &mut ApplyContext<'_>) -> Option<()> {
+        let Relocation { run: id, fences, pool: to, places, purpose } = relocation;
+        let (run, pool) = (self.run(*id)?, self.pool(*to)?);
+
+        let is_own = |fence: &Fence| self.attempt(*fence).is_some_and(|attempt| attempt.slot.run == *id);
+        let is_running = fences.iter().all(|fence| is_own(fence) && self.is_running(*fence));
+        let is_ready =
+            |place: &Place| self.node(place.node).is_some_and(|node| node.pool == *to && node.is_ready());
+        let is_open =
+            self.may_choose_pool(*to) && pool.workspace == run.workspace && places.iter().all(is_ready);
+        if !self.has_reached(migration::OFFERS) || !is_running || !is_open || run.is_protected() {
             return None;
         }
+        if self.find_live_claim(*id).is_some() {
+            return None;
+        }
+
+        let first = self.attempt(*fences.first()?)?;
+        let (node, element) = (first.node, first.slot.element);
+        let reason = match purpose {
+            RelocationPurpose::Return => {
+                format!("returns to low-priority VMs in pool {}", pool.settings.name)
+            }
+            RelocationPurpose::Merge { .. } => {
+                format!("moved at a save, so that node {node} can be released")
+            }
+        };
+        self.stop_attempts(fences, &StopRequest::new(StopCause::Economizing).with_reason(reason), context);
+
+        // The saving applies from here on, so bill what came before.
+        self.bill(node);
+        let merged = &mut self.runs.get_mut(*id)?.terms.get_or_insert_default().merged;
+        match *purpose {
+            RelocationPurpose::Merge { hourly_saving } => merged.insert(element, hourly_saving),
+            RelocationPurpose::Return => merged.remove(&element),
+        };
+
+        let claim = PreemptionClaim::new(*to, self.now, places.clone());
+        self.claims.insert(*id, PreemptionClaim { is_restart: true, ..claim });
+        context.touch(IndexUpdate::Pool(*to));
+        Some(())
+    }
+
+    /// Moves the run of a requeued `attempt` to the pool of its claim, if the attempt was stopped for that. A gang moves
+    /// with its last member.
+    pub(super) fn finish_relocation(&mut self, attempt: &Attempt, context: &mut ApplyContext<'_>) {
+        if attempt.stopping == Some(StopCause::Economizing)
+            && let Some(claim) = self.claim(attempt.slot.run)
+        {
+            self.move_run(attempt.slot.run, claim.pool, context);
+        }
+    }
+
+    /// Forgets what a merge has saved for the element of an `attempt` that has ended, unless the merge has ended it.
+    pub(super) fn end_merge_saving(&mut self, attempt: &Attempt) {
+        let is_merged = |run: &Run| run.terms.as_ref().is_some_and(|extras| !extras.merged.is_empty());
+        if attempt.stopping != Some(StopCause::Economizing)
+            && self.run(attempt.slot.run).is_some_and(is_merged)
+            && let Some(extras) = self.runs.get_mut(attempt.slot.run).and_then(|run| run.terms.as_mut())
+        {
+            extras.merged.remove(&attempt.slot.element);
+        }
+    }
+
+    /// Queues a run for another pool of its workspace. None of its elements may be on a node, unless it is an array that
+    /// moves between its offers.
+    pub(super) fn move_run(&mut self, id: RunId, to: PoolId, context: &mut ApplyContext<'_>) -> Option<()> {
+        let run = self.runs.get(id).filter(|run| run.ended.is_none() && run.pool != to)?;
         let from = run.pool;
         let workspace = run.workspace;
         let pool = self.pools.get(&to)?;
+
+        // A serverless run is at home in the pools of all its offers.
+        let is_at_home = self.is_offered_to(id, pool);
+        let may_span = is_at_home && run.gang().is_none();
+        if (run.elements.counts().placed > 0 && !may_span) || run.cancel_requested {
+            return None;
+        }
         let needs_machine = run.terms.as_ref().is_some_and(|extras| extras.require != 0);
         if needs_machine && !self.machines.has_pool(to) && !self.matches_vms(to, id) {
             return None;
@@ -48,7 +122,7 @@ impl State {
             return None;
         }
         let name = pool.settings.name.clone();
-        let home_terms = self.adopt_terms(id, to, context);
+        let home_terms = if is_at_home { None } else { self.adopt_terms(id, to, context) };
         // A predicted run time is valid only in the pool that predicted it.
         self.change_extras(
             id,
@@ -62,11 +136,13 @@ impl State {
         let run = self.runs.get_mut(id)?;
         run.pool = to;
         let extras = run.terms.get_or_insert_default();
-        extras.moved_from = Some(from);
+        extras.moved_from = (!is_at_home).then_some(from);
         if self.pools.get(&from).is_some_and(|from| from.settings.tier == Tier::LowPriority) {
             extras.cheaper = Some(from);
         }
-        self.record_move(id, from, home_terms);
+        if !is_at_home {
+            self.record_move(id, from, home_terms);
+        }
         self.update_backfill_time(id, context);
         if self.puts_short_first(to) {
             self.set_ranking_time(id);

@@ -241,6 +241,7 @@ impl State {
         let stage = node.stage();
         let size = node.size;
         let now = self.moment();
+        self.record_lifetime(pool_id, self.now.since(node.requested));
         self.lose_attempts(id, "its node is gone", context);
         self.record_node(id, NodeChange::Gone, context);
         self.on_vm_gone(id, pool_id);

@@ -53,7 +53,9 @@ fn verdict(
         (_, Some(StopCause::Yielded | StopCause::Relocated)) => {
             AttemptVerdict::Requeued(Tries { yielded: yielded.saturating_add(1), ..tries })
         }
-        (_, Some(StopCause::Booked | StopCause::Growing | StopCause::Shrinking)) => for_free(),
+        (_, Some(StopCause::Booked | StopCause::Growing | StopCause::Shrinking | StopCause::Economizing)) => {
+            for_free()
+        }
         (_, Some(StopCause::Postponed | StopCause::Drained | StopCause::Capped | StopCause::NodeLeaving)) => {
             let earlier = earlier.saturating_add(u32::from(state.has_reached(migration::PAST_ATTEMPTS)));
             AttemptVerdict::Requeued(Tries { earlier, ..tries })
@@ -147,6 +149,7 @@ impl State {
             self.record_run_time(&attempt);
         }
         self.count_service(&attempt, end, context);
+        self.end_merge_saving(&attempt);
         self.record_overrun(&attempt, context);
         let slot = attempt.slot;
         let Some(run) = self.runs.get(slot.run) else { return };
@@ -237,6 +240,7 @@ impl State {
         if attempt.stopping == Some(StopCause::Postponed) {
             self.move_postponed(slot.run, context);
         }
+        self.finish_relocation(attempt, context);
     }
 
     /// Returns the cause that history records for a stopped attempt. Rates of eviction are estimated from history, so
@@ -293,7 +297,7 @@ impl State {
                 context.touch(IndexUpdate::Workspace(run.workspace));
             }
         }
-        if let Some(pool) = self.pools.get(&run.pool).map(|pool| &pool.settings) {
+        if let Some(pool) = self.pools.get(&self.find_host_pool(attempt, run)).map(|pool| &pool.settings) {
             match self.run_quota.list_meters(pool).map(|meter| meter.scope().workspace.is_some()).min() {
                 Some(true) => context.touch(IndexUpdate::Workspace(run.workspace)),
                 Some(false) => context.touch(IndexUpdate::Quota),

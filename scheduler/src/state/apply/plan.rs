@@ -48,6 +48,10 @@ impl State {
                 .is_some(),
             PlanCommand::Postpone { run } => self.postpone(*run, context).is_some(),
             PlanCommand::Move { run, pool } => self.move_run(*run, *pool, context).is_some(),
+            PlanCommand::OpenOffer { workspace, offer, team } => {
+                self.open_offer(*workspace, *offer, team.as_deref(), context).is_some()
+            }
+            PlanCommand::Relocate(relocation) => self.relocate(relocation, context).is_some(),
             PlanCommand::SwitchPartition { run, partition } => {
                 self.switch_partition(*run, partition, context).is_some()
             }
@@ -56,7 +60,12 @@ impl State {
             PlanCommand::Promote { runs } => self.promote(runs, context),
             PlanCommand::RaiseVersion { to } => {
                 self.touch_gpu_nodes(context);
-                self.raise_version(*to)
+                let had_offers = self.has_reached(migration::OFFERS);
+                let is_raised = self.raise_version(*to);
+                if !had_offers && self.has_reached(migration::OFFERS) {
+                    self.turn_fallbacks_into_offers(context);
+                }
+                is_raised
             }
             PlanCommand::Forget { runs } => self.forget(runs, context),
             PlanCommand::Vacate { node } => self.vacate(*node, context).is_some(),
@@ -109,7 +118,8 @@ impl State {
         if quota.is_empty() || skips_check || places.iter().all(is_booked) {
             return true;
         }
-        self.run(id).and_then(|run| Some((run, self.pool(run.pool)?))).is_none_or(|(run, pool)| {
+        let host = places.first().and_then(|place| self.pool(self.node(place.node)?.pool));
+        self.run(id).zip(host).is_none_or(|(run, pool)| {
             let holdings = self.list_holdings_at(id, pool, run.need, places);
             quota.list_obstacles(&self.find_subject(id, pool), &holdings, self.moment()).is_empty()
         })
@@ -124,7 +134,10 @@ impl State {
         before: Option<(Resources, Gpus)>,
     ) -> Option<(Resources, Gpus)> {
         let run = self.runs.get(id)?;
-        let node = self.nodes.get(&place.node).filter(|node| node.pool == run.pool)?;
+        let node = self.nodes.get(&place.node)?;
+        if node.pool != run.pool && (run.gang().is_some() || !self.is_offered_to(id, self.pool(node.pool)?)) {
+            return None;
+        }
         if run.terms.as_ref().is_some_and(|extras| extras.require != 0) && !self.fulfils(place.node, id) {
             return None;
         }
@@ -161,7 +174,8 @@ impl State {
     ) -> Option<Fence> {
         let (free, gpus) = self.capacity_after(slot.run, &place, None)?;
         let run = self.runs.get(slot.run)?;
-        let resources = run.need.on(self.nodes.get(&place.node)?.capacity(self.pools.get(&run.pool)?));
+        let node = self.nodes.get(&place.node)?;
+        let resources = run.need.on(node.capacity(self.pools.get(&node.pool)?));
         let fence = self.add_attempt(slot, place, resources, context)?;
         let node = self.nodes.get_mut(&place.node)?;
         node.free = free;
@@ -204,6 +218,7 @@ impl State {
         }
 
         let node = self.nodes.get_mut(&place.node)?;
+        let host = node.pool;
         node.attempts.insert(fence);
         node.clears = node.clears.max(until);
         let run = self.runs.get_mut(slot.run)?;
@@ -236,7 +251,7 @@ impl State {
         self.redeem_claim(slot.run, node);
         self.unpin_run(pool, slot.run);
         if until != Millis::NEVER {
-            context.touch(IndexUpdate::End { pool, fence, before: Millis::NEVER });
+            context.touch(IndexUpdate::End { pool: host, fence, before: Millis::NEVER });
         }
         context.touch(IndexUpdate::Run(slot.run));
         context.touch(IndexUpdate::Node(node));
@@ -276,7 +291,7 @@ impl State {
             is_leased: is_on_machine && !survives,
             unix_user: self.users.unix_user(self.owner(attempt.slot.run)).map(Into::into),
             settings: self.build_attempt_settings(attempt.slot.run),
-            gpu_policy: self.build_gpu_policy(run.pool, attempt.granted_devices()),
+            gpu_policy: self.build_gpu_policy(self.find_host_pool(attempt, run), attempt.granted_devices()),
             is_alone: self.isolation(attempt.node) == Isolation::OneUser,
             tenant: self.find_tenant(self.owner(attempt.slot.run)),
         })

@@ -68,7 +68,7 @@ impl State {
     }
 
     /// Returns whether the pool `id` may change or refuse the jobs that are submitted to it.
-    pub(super) fn has_run_rules(&self, id: PoolId) -> bool {
+    pub(crate) fn has_run_rules(&self, id: PoolId) -> bool {
         self.pool_options.contains(&id)
             || self.pool(id).is_some_and(|pool| self.run_quota.has_owners(&pool.settings))
     }

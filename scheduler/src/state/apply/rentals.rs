@@ -56,6 +56,9 @@ impl State {
                     self.pools.get_mut(pool).filter(|_| self.rentals.pools.get(pool).is_some())
                 {
                     known.settings.size.hourly_price_micros = *price;
+                    if let Some(offer) = known.offer.as_ref().and_then(|held| self.offers.get_mut(&held.id)) {
+                        offer.size.hourly_price_micros = *price;
+                    }
                     context.touch(IndexUpdate::Pool(*pool));
                 }
             }
@@ -94,6 +97,7 @@ impl State {
         if self.rentals.cluster.is_empty() {
             self.rentals.cluster = cluster.to_owned();
         }
+        self.change_idle_times(name, config.serverless, context);
         let account = self.rentals.accounts.entry(name.to_owned()).or_default();
         let location = if account.meter.vms > 0 { &account.terms.location } else { &config.location }.clone();
         account.terms = AccountTerms { location, ..config.clone() };

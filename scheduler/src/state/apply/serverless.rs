@@ -1,122 +1,181 @@
-//! Chooses the pool for a run that names none: the pool of the cheapest VM size that quota allows. Missing pools are
-//! created.
+//! Stores the [offers](crate::state::rentals::offers) of runs that name no pool, and creates the pools that hold their VMs.
+
+mod former;
 
 use super::{ApplyContext, IndexUpdate, State};
-use crate::command::{PoolSettings, QueueOrder, Scheduling, Submit};
-use crate::ids::{PoolId, WorkspaceId};
+use crate::command::{PoolSettings, QueueOrder, ServerlessTerms, Submit};
+use crate::ids::{OfferId, PoolId, WorkspaceId};
 use crate::limits::agreed;
 use crate::policy::{PoolPolicy, Serverless};
 use crate::refusal::{Refusal, check_limit};
 use crate::resources::{Tier, VmSize};
-use crate::sorting::CompactSort;
 use crate::state::migration;
 use crate::state::pools::{self, Pool, SERVERLESS};
 use crate::state::rentals::RentedPool;
+use crate::state::rentals::offers::{EvictionRecord, HeldOffer, Offer};
 use crate::time::Millis;
 
-/// The maximum number of one account's VM sizes that are fallbacks for each other.
-const FALLBACK_GROUP_SIZE: usize = 3;
-/// The maximum number of nodes in a serverless pool, which is one created automatically for runs.
+/// The maximum number of nodes in a serverless pool.
 const MAX_INSTANCES: u32 = 1000;
-/// The time for which a serverless pool keeps an idle node.
+/// The time for which a serverless pool keeps an idle node, unless its account has another.
 const IDLE_TIME: Millis = Millis::seconds(120);
 
-/// The obstacles to using a VM size for a run, by which sizes are ranked. The lowest value is the best, and the most
-/// serious obstacle is the first field.
-#[derive(PartialEq, Eq, PartialOrd, Ord)]
-struct SizeObstacles {
-    /// Whether the run would not fit even if all quota were free.
-    exceeds_quota: bool,
-    is_drained: bool,
-    is_out_of_quota: bool,
+/// The pool in which a submitted run waits, and what else it may use.
+#[derive(Default)]
+pub(super) struct ChosenPool {
+    pub(super) pool: PoolId,
+    pub(super) offers: Vec<OfferId>,
+    pub(super) suitable_pools: Vec<PoolId>,
 }
 
 impl State {
-    /// Returns the pool for a run that names none, and the run's
-    /// [`suitable_pools`](crate::job::JobSettings::suitable_pools). Pools that do not exist are created.
-    pub(super) fn ensure_serverless_pools(
+    /// Stores the offers that can hold a run, and returns them with the pool of the cheapest. The planner moves the run
+    /// if another is better by the time that a VM is rented.
+    pub(super) fn choose_offers(
         &mut self,
         workspace: WorkspaceId,
         submit: &Submit,
         serverless: &Serverless,
-        other_accounts: &[Serverless],
         context: &mut ApplyContext<'_>,
-    ) -> Result<(PoolId, Vec<PoolId>), Refusal> {
-        let is_rented = self.rentals.account(&serverless.region).is_some();
-        let spans_accounts = is_rented && self.has_reached(migration::SERVERLESS_ACCOUNTS);
-        let mut accounts = vec![serverless];
-        let is_usable = |other: &&Serverless| spans_accounts && self.rentals.account(&other.region).is_some();
-        accounts.extend(other_accounts.iter().filter(is_usable).take(agreed::FALLBACKS - 1));
-        let sizes_each = FALLBACK_GROUP_SIZE.min(agreed::FALLBACKS / accounts.len());
-        // Validate all choices before creating the first pool.
-        let mut choices = Vec::new();
-        for account in &accounts {
-            choices
-                .extend(self.rank_sizes(workspace, submit, account, is_rented)?.into_iter().take(sizes_each));
+    ) -> Result<ChosenPool, Refusal> {
+        let tier = serverless.tier;
+        let others = &submit.settings.other_accounts;
+        check_limit("the number of accounts and tiers", others.len() as u64, 2 * agreed::FALLBACKS as u64)?;
+        let mut lists = Vec::from_iter([serverless].into_iter().chain(others));
+
+        // Only a cloud has a price for each tier, so other nodes offer the same sizes in both.
+        let derived = serverless.clone().with_tier(Tier::Dedicated);
+        let lacks_dedicated = lists.iter().all(|list| list.tier == Tier::LowPriority);
+        if lacks_dedicated && may_need_dedicated(submit) && self.rentals.account(&serverless.region).is_none()
+        {
+            lists.push(&derived);
         }
-        if accounts.len() > 1 {
-            let rank = |choice: &PoolSettings| {
-                let price = choice.size.hourly_price_micros;
-                (self.obstacles(workspace, choice, submit), price == 0, price)
-            };
-            choices.compact_sort_by(|one, other| rank(one).cmp(&rank(other)));
+
+        let team = submit.scheduling.team.as_deref().and_then(|team| self.find_renting_team(workspace, team));
+        let mut sizes = Vec::new();
+        for list in lists {
+            check_limit(
+                "the number of VM sizes to choose from",
+                list.sizes.len() as u64,
+                agreed::SIZES as u64,
+            )?;
+            let usable = list.sizes.iter().filter(|size| self.can_offer(workspace, submit, team, list, size));
+            sizes.extend(usable.map(|size| (list, size)));
         }
-        let names: Vec<String> = choices.iter().map(|choice| choice.name.clone()).collect();
-        let mut pools = Vec::new();
-        for mut choice in choices {
-            choice.policy.fallbacks = names.iter().filter(|name| **name != choice.name).cloned().collect();
-            let known = self.find_pool(workspace, &choice.name).map(|(id, _)| id);
-            let id = known.unwrap_or_else(|| self.add_pool_for_runs(workspace, &choice, is_rented, context));
-            if spans_accounts {
-                self.add_fallbacks(id, choice.policy.fallbacks, context);
+        check_limit("the number of offers", (self.offers.len() + sizes.len()) as u64, agreed::OFFERS as u64)?;
+
+        let rank = |(list, size): &(&Serverless, &VmSize)| {
+            let price = size.hourly_price_micros;
+            (self.exceeds_quota(submit, team, list, size), price == 0, price)
+        };
+        let first =
+            (0..sizes.len()).filter(|at| sizes[*at].0.tier == tier).min_by_key(|at| rank(&sizes[*at]));
+        let refusal = || Refusal::NoSize { need: submit.need.to_string(), tier };
+        sizes[..=first.ok_or_else(refusal)?].rotate_right(1);
+
+        let mut offers = Vec::new();
+        for (list, size) in sizes {
+            let offer = self.store_offer(list, size);
+            if !offers.contains(&offer) {
+                offers.push(offer);
             }
-            pools.push(id);
         }
-        let refusal = || Refusal::NoSize { need: submit.need.to_string(), tier: serverless.tier };
-        let first = *pools.first().ok_or_else(refusal)?;
-        // A cloud account's sizes are priced for one tier only, so no dedicated pool can be derived from them.
-        if serverless.tier == Tier::LowPriority && may_need_dedicated(&submit.scheduling) && !is_rented {
-            // The run may later move to this dedicated pool. If no size fits, the run stays where it is.
-            let dedicated = serverless.clone().with_tier(Tier::Dedicated);
-            self.ensure_serverless_pools(workspace, submit, &dedicated, &[], context).ok();
-        }
-        Ok((first, if spans_accounts { pools } else { Vec::new() }))
+        let pool = self.open_offer(workspace, offers[0], team, context).ok_or_else(refusal)?;
+        Ok(ChosenPool { pool, offers, suitable_pools: Vec::new() })
     }
 
-    /// Returns the settings of a pool for each of one account's VM sizes that could hold the run, the best first.
-    fn rank_sizes(
+    /// Returns whether `size` could hold the run, in a pool that exists or that can be created.
+    fn can_offer(
         &self,
         workspace: WorkspaceId,
         submit: &Submit,
-        serverless: &Serverless,
-        is_rented: bool,
-    ) -> Result<Vec<PoolSettings>, Refusal> {
-        let count = serverless.sizes.len() as u64;
-        check_limit("the number of VM sizes to choose from", count, agreed::SIZES as u64)?;
-        let order = self.default_order();
-        let settings =
-            |size: &VmSize| settings(&submit.workspace, serverless, size, is_rented).with_order(order);
-        let mut choices: Vec<PoolSettings> = serverless.sizes.iter().map(settings).collect();
-        choices.retain(|choice| {
-            let known = self.find_pool(workspace, &choice.name);
-            choice.size.capacity.fits(&submit.need.on(&choice.size.capacity))
-                && pools::check(choice).is_ok()
-                && known.is_none_or(|(_, pool)| !pool.deleting && pool.can_hold(&submit.need))
-        });
-        // The sort is stable, so the cheapest of otherwise equal choices stays first.
-        choices.sort_by_cached_key(|choice| self.obstacles(workspace, choice, submit));
-        Ok(choices)
+        team: Option<&str>,
+        list: &Serverless,
+        size: &VmSize,
+    ) -> bool {
+        if !size.capacity.fits(&submit.need.on(&size.capacity)) {
+            return false;
+        }
+        match self.find_offer(list, size).and_then(|offer| self.find_offer_pool(workspace, offer, team)) {
+            Some((_, pool)) => !pool.deleting && pool.can_hold(&submit.need),
+            None => pools::check(&PoolSettings::new("", size.clone(), 1)).is_ok(),
+        }
+    }
+
+    /// Returns whether the run would not fit on `size` even if all quota were free.
+    fn exceeds_quota(&self, submit: &Submit, team: Option<&str>, list: &Serverless, size: &VmSize) -> bool {
+        if !self.quota.has_allowances() {
+            return false;
+        }
+        let settings = build_pool_settings(&submit.workspace, (&list.region, list.tier), size, false);
+        let members = if submit.scheduling.gang.is_some() { submit.count } else { 1 };
+        let nodes = u64::from(members).div_ceil(size.capacity.times(&submit.need.on(&size.capacity)).max(1));
+        let account = settings.with_team(team.map(str::to_owned)).account();
+        !self.quota.could_ever(&account, nodes * u64::from(size.capacity.vcpu))
+    }
+
+    fn find_offer(&self, list: &Serverless, size: &VmSize) -> Option<OfferId> {
+        let is_same = |offer: &Offer| {
+            offer.tier == list.tier && offer.size.name == size.name && offer.region == list.region
+        };
+        self.offers.iter().find(|(_, offer)| is_same(offer)).map(|(id, _)| id)
+    }
+
+    /// Returns the id of the offer of `size` in the tier and region of `list`, which is stored or brought up to date.
+    fn store_offer(&mut self, list: &Serverless, size: &VmSize) -> OfferId {
+        let id = self.find_offer(list, size).unwrap_or(OfferId(self.offers.len() as u32 + 1));
+        let known = self.offer(id);
+        if known.is_none_or(|known| known.size != *size || known.provider != list.provider) {
+            let evictions = known.map_or(EvictionRecord::default(), |known| known.evictions);
+            let Serverless { region, tier, provider, .. } = list.clone();
+            self.offers.insert(id, Offer { region, tier, size: size.clone(), provider, evictions });
+        }
+        id
+    }
+
+    /// Returns the pool of an offer, which is created if there is none. A pool that a client has made under the offer's
+    /// name is adopted if it has the same VMs.
+    pub(super) fn open_offer(
+        &mut self,
+        workspace: WorkspaceId,
+        id: OfferId,
+        team: Option<&str>,
+        context: &mut ApplyContext<'_>,
+    ) -> Option<PoolId> {
+        if let Some((pool, _)) = self.find_offer_pool(workspace, id, team) {
+            return Some(pool);
+        }
+        let offer = self.offer(id).filter(|_| self.has_reached(migration::OFFERS))?;
+        let name = &self.workspace_of(workspace)?.name;
+        let mut settings = self.build_offer_settings(name, (&offer.region, offer.tier), &offer.size, team);
+        settings.provider.clone_from(&offer.provider);
+
+        let plain_name = settings.name.clone();
+        let mut number = 1;
+        let pool = loop {
+            match self.find_pool(workspace, &settings.name) {
+                None => break self.add_pool_for_runs(workspace, &settings, context),
+                Some((known, pool)) if !self.machines.has_pool(known) && may_adopt(pool, &settings) => {
+                    break known;
+                }
+                Some(_) => number += 1,
+            }
+            settings.name = format!("{plain_name}-{number}");
+        };
+
+        self.pools.get_mut(&pool)?.offer = Some(HeldOffer { id, team: team.map(Box::from) });
+        context.touch(IndexUpdate::Pool(pool));
+        Some(pool)
     }
 
     fn add_pool_for_runs(
         &mut self,
         workspace: WorkspaceId,
         settings: &PoolSettings,
-        is_rented: bool,
         context: &mut ApplyContext<'_>,
     ) -> PoolId {
         let id = self.add_pool(workspace, settings.clone());
-        if is_rented {
+        if self.rentals.account(&settings.region).is_some() {
             self.rentals.pools.insert(id, RentedPool::default());
         }
         context.touch(IndexUpdate::Pool(id));
@@ -124,84 +183,106 @@ impl State {
         id
     }
 
-    /// Adds `wanted` to the fallbacks of the serverless pool `id`.
-    ///
-    /// Runs with different needs share a pool, so it collects the fallbacks of all of them. At the limit, the oldest
-    /// fallbacks are dropped. A pool that an operator has changed is left as it is.
-    fn add_fallbacks(
-        &mut self,
-        id: PoolId,
-        mut wanted: Vec<String>,
-        context: &mut ApplyContext<'_>,
-    ) -> Option<()> {
-        let pool = self.pools.get(&id)?;
-        let known = &pool.settings.policy.fallbacks;
-        if wanted.iter().all(|name| known.contains(name)) || !self.is_as_created_for_runs(id, pool) {
-            return None;
+    /// Returns the settings of a new pool for `size`.
+    pub(crate) fn build_offer_settings(
+        &self,
+        workspace: &str,
+        (region, tier): (&str, Tier),
+        size: &VmSize,
+        team: Option<&str>,
+    ) -> PoolSettings {
+        let is_rented = self.rentals.account(region).is_some();
+        let mut settings = build_pool_settings(workspace, (region, tier), size, is_rented);
+        if let Some(team) = team {
+            settings.name = format!("{}-team-{team}", settings.name);
         }
-        let earlier: Vec<String> = known.iter().filter(|name| !wanted.contains(name)).cloned().collect();
-        wanted.extend(earlier);
-        wanted.truncate(agreed::FALLBACKS);
-        self.pools.get_mut(&id)?.settings.policy.fallbacks = wanted;
-        context.touch(IndexUpdate::Pool(id));
-        self.record_pool(&self.pools.get(&id)?.settings, context);
-        Some(())
+        settings
+            .with_team(team.map(str::to_owned))
+            .with_order(self.default_order())
+            .with_idle_time_before_scale_down(
+                self.find_serverless_terms(region).idle_time.unwrap_or(IDLE_TIME),
+            )
     }
 
     /// Returns `true` if `pool` still has the settings of an automatically created pool. The name alone proves nothing,
     /// since clients can use it too.
     pub(crate) fn is_as_created_for_runs(&self, id: PoolId, pool: &Pool) -> bool {
         let found = &pool.settings;
-        let region = found.region.clone();
-        let provider = found.provider.clone();
-        let serverless = Serverless::new(found.tier, region, Vec::new()).with_provider(provider);
-        let policy = PoolPolicy::default().with_fallbacks(found.policy.fallbacks.clone());
-        // The default order depends on the machine version under which the pool was created.
+        let team = pool.offer.as_ref().and_then(|held| held.team.as_deref());
+        let has_same_provider =
+            self.rentals.pool(id).is_some() == self.rentals.account(&found.region).is_some();
+
+        // Earlier machine versions added fallbacks, and had another default order.
+        let fallbacks = if pool.offer.is_some() { Vec::new() } else { found.policy.fallbacks.clone() };
         let order = if found.order == QueueOrder::People { found.order } else { QueueOrder::Fair };
-        *found
-            == settings(&found.workspace, &serverless, &found.size, self.rentals.pool(id).is_some())
-                .with_policy(policy)
-                .with_order(order)
+        let created = self
+            .build_offer_settings(&found.workspace, (&found.region, found.tier), &found.size, team)
+            .with_provider(found.provider.clone())
+            .with_policy(PoolPolicy::default().with_fallbacks(fallbacks))
+            .with_order(order);
+        has_same_provider && *found == created
     }
 
-    /// Returns the obstacles to running `submit` in a pool with the settings `choice`.
-    fn obstacles(&self, workspace: WorkspaceId, choice: &PoolSettings, submit: &Submit) -> SizeObstacles {
-        let account = choice.account();
-        let members = if submit.scheduling.gang.is_some() { submit.count } else { 1 };
-        let vcpu = u64::from(choice.size.capacity.vcpu) * u64::from(members);
-        let is_out_of_quota = self.quota.room(&account, vcpu, self.moment()) == 0;
-        let known = self.find_pool(workspace, &choice.name);
-        let is_drained = known.is_some_and(|(id, _)| self.pool_drain(id).is_some());
-        SizeObstacles {
-            exceeds_quota: is_out_of_quota && !self.quota.could_ever(&account, vcpu),
-            is_drained,
-            is_out_of_quota,
+    /// Gives the serverless pools of an `account` its new idle time, except those in which an operator has set another.
+    pub(super) fn change_idle_times(
+        &mut self,
+        account: &str,
+        new: ServerlessTerms,
+        context: &mut ApplyContext<'_>,
+    ) {
+        let [old, new] =
+            [self.find_serverless_terms(account), new].map(|terms| terms.idle_time.unwrap_or(IDLE_TIME));
+        let follows = |pool: &Pool| {
+            let settings = &pool.settings;
+            pool.offer.is_some() && settings.region == account && settings.idle_time_before_scale_down == old
+        };
+        let pools = self.pools().filter(|(_, pool)| old != new && follows(pool));
+        for (id, settings) in Vec::from_iter(pools.map(|(id, pool)| (id, pool.settings.clone()))) {
+            let settings = settings.with_idle_time_before_scale_down(new);
+            self.record_pool(&settings, context);
+            if let Some(pool) = self.pools.get_mut(&id) {
+                pool.settings = settings;
+            }
         }
     }
+
+    /// Adds the lifetime of a VM of `pool` to the record of its offer.
+    pub(super) fn record_lifetime(&mut self, pool: PoolId, lived: Millis) -> Option<()> {
+        let held = self.pools.get(&pool)?.offer.as_ref()?;
+        self.offers.get_mut(&held.id)?.evictions.add_lifetime(lived, self.now);
+        Some(())
+    }
 }
 
-/// Returns `true` if a run with these settings may move from low-priority to dedicated VMs.
-fn may_need_dedicated(scheduling: &Scheduling) -> bool {
-    scheduling.dedicated_after.is_some() || scheduling.deadline.is_some()
+/// Returns `true` if the run may move from low-priority to dedicated VMs.
+fn may_need_dedicated(submit: &Submit) -> bool {
+    let scheduling = &submit.scheduling;
+    scheduling.dedicated_after.is_some()
+        || scheduling.deadline.is_some()
+        || submit.settings.dedicated_after_time.is_some()
 }
 
-fn settings(workspace: &str, serverless: &Serverless, size: &VmSize, is_rented: bool) -> PoolSettings {
-    let tier = match serverless.tier {
+fn may_adopt(pool: &Pool, wanted: &PoolSettings) -> bool {
+    let has_same_vms = pool.account() == wanted.account() && *pool.capacity() == wanted.size.capacity;
+    has_same_vms && pool.offer.is_none() && pool.is_open()
+}
+
+fn build_pool_settings(
+    workspace: &str,
+    (region, tier): (&str, Tier),
+    size: &VmSize,
+    is_rented: bool,
+) -> PoolSettings {
+    let suffix = match tier {
         Tier::Dedicated => "",
         Tier::LowPriority => "-low-priority",
     };
     // Include the region in the name, because several cloud accounts may offer a size with the same name.
-    let name = if is_rented {
-        format!("{}-{}", serverless.region, size.name.replace('.', "-"))
-    } else {
-        size.name.clone()
-    };
-    PoolSettings::new(format!("{SERVERLESS}{name}{tier}"), size.clone(), MAX_INSTANCES)
+    let name =
+        if is_rented { format!("{region}-{}", size.name.replace('.', "-")) } else { size.name.clone() };
+    PoolSettings::new(format!("{SERVERLESS}{name}{suffix}"), size.clone(), MAX_INSTANCES)
         .with_workspace(workspace.to_owned())
-        .with_region(serverless.region.clone())
-        .with_tier(serverless.tier)
-        .with_min_instances(0)
+        .with_region(region.to_owned())
+        .with_tier(tier)
         .with_idle_time_before_scale_down(IDLE_TIME)
-        .with_order(QueueOrder::Fair)
-        .with_provider(serverless.provider.clone())
 }

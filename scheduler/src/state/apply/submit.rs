@@ -3,6 +3,7 @@
 use super::client::CommandReply;
 use super::gangs::resizing::check_range;
 use super::machines::check_labels;
+use super::serverless::ChosenPool;
 use super::{ApplyContext, IndexUpdate, State};
 use crate::command::{DependsOn, Outcome, Scheduling, Submit};
 use crate::event::What;
@@ -14,6 +15,7 @@ use crate::refusal::{BrokenRule, Refusal, check_limit};
 use crate::resources::Need;
 use crate::state::elastic::ElasticRun;
 use crate::state::elements::Elements;
+use crate::state::migration;
 use crate::state::pools::Pool;
 use crate::state::runs::{Band, Run, RunExtras};
 use crate::state::teams::QueueEntry;
@@ -108,8 +110,9 @@ impl State {
         if submit.settings.selects_machines() && has_pool {
             self.check_pool_has_labels(workspace, submit)?;
         }
-        let (pool_id, suitable_pools) =
-            if has_pool { self.choose_pool(workspace, submit, context)? } else { (PoolId::NONE, Vec::new()) };
+        let choice =
+            if has_pool { self.choose_pool(workspace, submit, context)? } else { ChosenPool::default() };
+        let pool_id = choice.pool;
         self.check_build_tools(pool_id, submit)?;
         let ruled = self.admit_to_pool(pool_id, submit, kind)?;
         let submit = ruled.as_ref().unwrap_or(submit);
@@ -119,7 +122,7 @@ impl State {
         let extras = build_extras(submit, after, require);
         let run = self.runs.add(new_run(submit, workspace, pool_id, extras, self.now, context));
         let stated = self.keep_stated(pool_id, submit.settings.stated);
-        self.settings.add(run, &select_stored(&submit.settings, suitable_pools, stated));
+        self.settings.add(run, &select_stored(&submit.settings, choice, stated));
         self.add_run_subscriber(run);
         if submit.settings.tree.has_steps {
             self.trees.revisions.insert(run, self.applied);
@@ -154,13 +157,12 @@ impl State {
         }
     }
 
-    /// Returns the pool of a run, and the serverless pools to which it may move.
     fn choose_pool(
         &mut self,
         workspace: WorkspaceId,
         submit: &Submit,
         context: &mut ApplyContext<'_>,
-    ) -> Result<(PoolId, Vec<PoolId>), Refusal> {
+    ) -> Result<ChosenPool, Refusal> {
         match (&submit.pool, &submit.scheduling.serverless) {
             (None, Some(_)) if submit.settings.class.is_some() => {
                 let reason =
@@ -172,6 +174,9 @@ impl State {
                     "a partition belongs to a pool; remove the VM size or tier, or `partitions`".to_owned();
                 Err(Refusal::BadRun { run: submit.name.clone(), reason })
             }
+            (None, Some(serverless)) if self.has_reached(migration::OFFERS) => {
+                self.choose_offers(workspace, submit, serverless, context)
+            }
             (None, Some(serverless)) => self.ensure_serverless_pools(
                 workspace,
                 submit,
@@ -179,7 +184,9 @@ impl State {
                 &submit.settings.other_accounts,
                 context,
             ),
-            _ => Ok((self.find_permitted_pool(workspace, submit)?, Vec::new())),
+            _ => {
+                Ok(ChosenPool { pool: self.find_permitted_pool(workspace, submit)?, ..ChosenPool::default() })
+            }
         }
     }
 
@@ -323,21 +330,17 @@ fn answer_repetition(run: RunId, known: &Run, submit: &Submit) -> CommandReply {
     }
 }
 
-/// Returns the `settings` in the form that the state stores, in which the chosen `suitable_pools` replace the VM sizes
-/// from which they were chosen.
-fn select_stored(
-    settings: &JobSettings,
-    suitable_pools: Vec<PoolId>,
-    stated: StatedSettings,
-) -> Cow<'_, JobSettings> {
-    if settings.suitable_pools == suitable_pools
+/// Returns the `settings` in the form that the state stores, in which `choice` replaces the VM sizes.
+fn select_stored(settings: &JobSettings, choice: ChosenPool, stated: StatedSettings) -> Cow<'_, JobSettings> {
+    let ChosenPool { offers, suitable_pools, .. } = choice;
+    if (&settings.offers, &settings.suitable_pools, settings.stated) == (&offers, &suitable_pools, stated)
         && settings.other_accounts.is_empty()
-        && settings.stated == stated
     {
         return Cow::Borrowed(settings);
     }
     let mut kept = settings.clone();
     kept.other_accounts = Vec::new();
+    kept.offers = offers;
     kept.suitable_pools = suitable_pools;
     kept.stated = stated;
     Cow::Owned(kept)

@@ -181,7 +181,7 @@ impl State {
             running: u64::from(run.gang().is_none() || first == Some(attempt.slot.element)),
             queued: 0,
         };
-        Some((self.find_subject(attempt.slot.run, self.pool(run.pool)?), holding))
+        Some((self.find_subject(attempt.slot.run, self.pool(self.find_host_pool(attempt, run))?), holding))
     }
 
     /// Returns whether an attempt holds GPUs of a node that has owners, while its team holds more than it owns. It also

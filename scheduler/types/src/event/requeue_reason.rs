@@ -9,9 +9,9 @@ use crate::message::{End, StopCause};
 pub const EVICTED_AT_ONCE: &str = "its VM was evicted";
 
 #[doc(hidden)]
-pub const CAPPED: &str = "stopped and held: `max_monthly_cost` is reached";
+pub const CAPPED: &str = "stopped: `max_monthly_cost` is reached";
 
-const CAUSES: [(StopCause, &str); 12] = [
+const CAUSES: [(StopCause, &str); 14] = [
     (StopCause::Evicted, "stopped: its node was taken away"),
     (StopCause::Preempted, "stopped: a more entitled run needed its resources"),
     (StopCause::GangBroken, "stopped: its gang starts again"),
@@ -19,11 +19,14 @@ const CAUSES: [(StopCause, &str); 12] = [
     (StopCause::NodeLeaving, "stopped: the cluster was stopped"),
     (StopCause::Drained, "stopped: the deadline for draining its node has passed"),
     (StopCause::Capped, CAPPED),
+    // Histories of releases up to 0.6.0 have this sentence.
+    (StopCause::Capped, "stopped and held: `max_monthly_cost` is reached"),
     (StopCause::Booked, "stopped: its resources are booked for others or for maintenance"),
     (StopCause::Yielded, "stopped: it yielded at a checkpoint to a run that has had less time"),
     (StopCause::Relocated, "stopped: it moves to another node, which makes room for a waiting run"),
     (StopCause::Growing, "stopped: it restarts with more instances"),
     (StopCause::Shrinking, "stopped: it gives borrowed instances back to a waiting run"),
+    (StopCause::Economizing, "stopped: it moves to a VM on which it costs less"),
 ];
 
 /// Returns the sentence that explains why an element is queued again after its attempt reported `end`.

@@ -66,6 +66,8 @@ layout!(RunRepair always { pool, class, begin, after } then {
 layout!(TeamChange always { workspace, team, add, remove, is_closed, deletes } then {
     default_for if !default_for.is_empty(),
     not_default_for if !not_default_for.is_empty(),
+    max_price if max_price.is_some(),
+    vm_sizes if vm_sizes.is_some(),
 });
 
 layout!(JobSettings always { owner, keep_until, require, survives_silence } then {
@@ -96,6 +98,10 @@ layout!(JobSettings always { owner, keep_until, require, survives_silence } then
     scratch if !scratch.is_empty(),
     build_tools if !build_tools.is_empty(),
     has_optional_gpu if *has_optional_gpu,
+    offers if !offers.is_empty(),
+    price_bound if *price_bound != Default::default(),
+    dedicated_after_time if dedicated_after_time.is_some(),
+    resumes if resumes.is_some(),
 });
 
 layout!(GpuRecord always { uuid, model, memory_mib, links, health, foreign_use } then {

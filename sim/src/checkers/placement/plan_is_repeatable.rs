@@ -77,6 +77,8 @@ fn due(command: &PlanCommand) -> DecisionDeadline {
         | PlanCommand::GiveWay { .. }
         | PlanCommand::Stay { .. }
         | PlanCommand::Postpone { .. }
+        | PlanCommand::OpenOffer { .. }
+        | PlanCommand::Relocate(_)
         | PlanCommand::Displace { .. }
         | PlanCommand::AssignBooking { .. }
         | PlanCommand::Begin { .. }

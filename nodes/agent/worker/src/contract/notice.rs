@@ -77,6 +77,7 @@ impl From<StopCause> for NoticeReason {
             | StopCause::Booked
             | StopCause::Yielded
             | StopCause::Relocated
+            | StopCause::Economizing
             | StopCause::Growing
             | StopCause::Shrinking => NoticeReason::Preempted,
             StopCause::GangBroken => NoticeReason::Gang,

@@ -200,7 +200,11 @@ impl State {
 
     /// Makes `pool` the home of a run, and gives the run what `submit` has received from the rules there.
     fn adopt_place(&mut self, id: RunId, pool: PoolId, submit: Submit, context: &mut ApplyContext<'_>) {
-        let settings = submit.settings;
+        let mut settings = submit.settings;
+        if self.home_pool(id).or(self.run(id).map(|run| run.pool)) != Some(pool) {
+            // The run now names its pool.
+            settings.offers.clear();
+        }
         self.refund_queued_run(id);
         let require = settings.requirement_hash();
         if settings.partitions.is_some() || self.settings(id).is_some_and(|own| own.partitions.is_some()) {

@@ -1,0 +1,84 @@
+//! Explains why a serverless run has none of its other offers, and what a higher bound on its price would change.
+
+use crate::duration::format_span;
+use crate::forecast::blocker::Blocker;
+use crate::forecast::fork::IndexedFork;
+use crate::forecast::wording::money;
+use crate::ids::RunId;
+use crate::plan::offers::{OfferObstacles, find_offer_obstacles};
+use crate::state::pools::Pool;
+use crate::state::runs::Run;
+use std::fmt;
+
+/// The number of sizes that a sentence names.
+const NAMED_SIZES: usize = 3;
+
+/// Returns the reasons of the run `id` that lie beyond its `pool`. There are none unless that holds an offer.
+pub(super) fn find_offer_reasons(
+    present: &mut IndexedFork,
+    (id, run): (RunId, &Run),
+    pool: &Pool,
+) -> Vec<Blocker> {
+    if pool.offer.is_none() {
+        return Vec::new();
+    }
+    present.index.mark_dirty(run.pool);
+    let plan = present.plan();
+    let OfferObstacles { out_of_stock, at_limit, booting, kept_for, beyond_bound } =
+        find_offer_obstacles(&present.fork.plan_input(), &present.index, id, &plan);
+
+    let state = present.state();
+    let mut reasons = Vec::new();
+    if !out_of_stock.is_empty() || !at_limit.is_empty() {
+        reasons.push(Blocker::OtherOffers { out_of_stock, at_limit });
+    }
+    if let Some(pool) = booting.and_then(|pool| state.pool(pool)) {
+        reasons.push(Blocker::BootingElsewhere { pool: pool.settings.name.clone() });
+    }
+    if let Some(earlier) = kept_for.and_then(|run| state.run(run)) {
+        reasons.push(Blocker::KeptRental { run: earlier.name.to_string() });
+    }
+    if let Some(dear) = beyond_bound {
+        let (size, boot_ms) = (dear.size.name, dear.boot_time.0);
+        reasons.push(Blocker::PriceBound {
+            size,
+            hourly_micros: dear.part,
+            bound_micros: dear.bound,
+            boot_ms,
+        });
+    }
+    reasons
+}
+
+pub(in crate::forecast) fn write_offer_reason(f: &mut fmt::Formatter<'_>, blocker: &Blocker) -> fmt::Result {
+    match blocker {
+        Blocker::OtherOffers { out_of_stock, at_limit } => {
+            let groups = [(out_of_stock, "out of stock"), (at_limit, "beyond a quota or a spending limit")];
+            let parts = groups.iter().filter(|(sizes, _)| !sizes.is_empty());
+            let parts = Vec::from_iter(parts.map(|(sizes, why)| format!("{why} ({})", format_sizes(sizes))));
+            write!(f, "the other sizes within its price bound are {}", parts.join(" or "))
+        }
+        Blocker::BootingElsewhere { pool } => write!(f, "a VM that would suit it is booting in pool {pool}"),
+        Blocker::KeptRental { run } => write!(f, "the next VM is rented for run {run}, which is ahead of it"),
+        Blocker::PriceBound { size, hourly_micros, bound_micros, boot_ms } => {
+            // Round up, so that the value that is named is enough.
+            let price = money(hourly_micros.next_multiple_of(10_000));
+            write!(
+                f,
+                "it may cost {} an hour; with `tidegate.max_price: {}` it could start in about {} on {size}, at {price} an hour",
+                money(*bound_micros),
+                price.trim_start_matches('$'),
+                format_span(*boot_ms),
+            )
+        }
+        _ => Ok(()),
+    }
+}
+
+fn format_sizes(sizes: &[String]) -> String {
+    let named = sizes[..sizes.len().min(NAMED_SIZES)].join(", ");
+    match sizes.len().saturating_sub(NAMED_SIZES) {
+        0 => named,
+        more => format!("{named} and {more} more"),
+    }
+}

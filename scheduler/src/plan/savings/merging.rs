@@ -1,0 +1,401 @@
+//! Empties half-empty VMs into the spare room of others, or into one VM that costs less.
+//!
+//! The runs of a VM save at different times, so each leaves at its own save. Nothing is stored in between: once the first
+//! has left, emptying the VM pays all the more.
+
+use super::{BusyPools, SavingUnit, find_save_interval, is_movable};
+use crate::command::{Place, PlanCommand, Relocation, RelocationPurpose};
+use crate::gpus::Devices;
+use crate::ids::{Fence, NodeId, PoolId, RunId};
+use crate::index::Index;
+use crate::mutants::{self, Mutant};
+use crate::packing::{FreeCapacity, free_capacity, task_shape};
+use crate::plan::moves::run_moves::check_pool;
+use crate::plan::offers::{Market, OfferView, QueueOwner, find_nominal_price};
+use crate::plan::pass::{Plan, PlanInput};
+use crate::plan::placement::eligibility::Eligibility;
+use crate::plan::scaling::scale::min_nodes;
+use crate::resources::{Need, Resources};
+use crate::state::nodes::Node;
+use crate::state::pools::Pool;
+use crate::state::runs::{Attempt, Run};
+use crate::time::Millis;
+use std::cmp::Reverse;
+use std::collections::{BTreeMap, BTreeSet};
+use std::rc::Rc;
+
+/// The maximum number of saves at which one pass looks for a merge.
+const SAVES_PER_PASS: usize = 16;
+/// The maximum number of other VMs that are tried as partners for one larger VM.
+const PARTNERS: usize = 64;
+/// The time within which the runs of a merge arrive on a new VM, and for which a merged run stays where it is.
+const MERGE_TIME: Millis = Millis::seconds(3600);
+
+/// An attempt that could leave its VM.
+#[derive(Clone, Copy)]
+struct Tenant<'a> {
+    fence: Fence,
+    attempt: &'a Attempt,
+    run: &'a Run,
+}
+
+/// A VM all of whose attempts could leave.
+struct EmptiableVm<'a> {
+    id: NodeId,
+    pool: &'a Pool,
+    price: u64,
+    /// The attempts, the largest first.
+    tenants: Vec<Tenant<'a>>,
+    /// The time for which the VM would probably be needed otherwise.
+    lifetime: Millis,
+    /// The time until the last attempt has saved.
+    emptying_time: Millis,
+}
+
+/// The merges of one pass.
+pub(super) struct Merges<'a> {
+    input: &'a PlanInput<'a>,
+    index: &'a Index,
+    saves_left: usize,
+    /// The nodes that an earlier merge of this pass has left or filled.
+    changed: BTreeSet<NodeId>,
+}
+
+impl<'a> Merges<'a> {
+    pub(super) fn new(input: &'a PlanInput<'a>, index: &'a Index) -> Merges<'a> {
+        Merges { input, index, saves_left: SAVES_PER_PASS, changed: BTreeSet::new() }
+    }
+
+    /// Moves `unit` if it has just saved, and emptying its VM pays. Returns whether it is stopped.
+    pub(super) fn consider(&mut self, unit: &SavingUnit<'_>, busy: &mut BusyPools, plan: &mut Plan) -> bool {
+        let is_fresh = unit.is_fresh(self.input.now) || mutants::is(Mutant::MergeAnyTime);
+        if !is_fresh || unit.run.gang().is_some() || self.saves_left == 0 {
+            return false;
+        }
+        let (fence, attempt) = unit.attempts[0];
+        let Some(vm) = self.inspect(attempt.node, Some(fence), plan) else { return false };
+        self.saves_left -= 1;
+
+        let (spare, rest) = self.fill_spare_room(&vm, busy, plan);
+        let replacement = if rest.is_empty() { None } else { self.find_replacement(&vm, &rest, busy, plan) };
+        let (hourly_saving, new_vm) = match replacement {
+            Some((saving, offer, takes_all)) => {
+                (saving, Some(offer).filter(|_| takes_all || !spare.contains_key(&fence)))
+            }
+            None if rest.is_empty() && pays(&[&vm], 0) => (share_saving(&[&vm], 0), None),
+            None => return false,
+        };
+
+        let (pool, places) = match (&new_vm, spare.get(&fence)) {
+            (Some(offer), _) => match offer.pool_id {
+                Some(pool) => (pool, Vec::new()),
+                // The next pass follows at once, and finds the pool.
+                None => {
+                    let team =
+                        vm.pool.offer.as_ref().and_then(|held| held.team.as_deref()).map(str::to_owned);
+                    plan.commands.push(PlanCommand::OpenOffer {
+                        workspace: unit.run.workspace,
+                        offer: offer.id,
+                        team,
+                    });
+                    return false;
+                }
+            },
+            (None, Some(&(pool, place))) => (pool, vec![place]),
+            (None, None) => return false,
+        };
+        if !self.is_admitted(unit, pool, &places) {
+            return false;
+        }
+
+        // The stop and the VM are one entry, so that no other request can take the quota in between.
+        if new_vm.is_some() {
+            plan.request_nodes(pool, 1);
+        }
+        self.changed.extend(places.iter().map(|place| place.node).chain([vm.id]));
+        let purpose = RelocationPurpose::Merge { hourly_saving };
+        busy.relocate(Relocation { run: unit.id, fences: vec![fence], pool, places, purpose }, plan);
+        true
+    }
+
+    /// Returns the node `id` if it would be released once empty, and all its attempts can move. The attempt `saved` can
+    /// move now.
+    fn inspect(&self, id: NodeId, saved: Option<Fence>, plan: &Plan) -> Option<EmptiableVm<'a>> {
+        let PlanInput { state, now, .. } = *self.input;
+        let node = state.node(id).filter(|node| self.is_usable(id, node, plan))?;
+        let (pool, nodes) = (state.pool(node.pool)?, self.index.pool_nodes(node.pool)?);
+        let is_kept =
+            nodes.serving() <= min_nodes(pool, Some(nodes)) || self.index.queue(node.pool).is_some();
+        if is_kept || state.is_own_machine(id) {
+            return None;
+        }
+
+        let price = find_nominal_price(&pool.settings.size);
+        let mut vm = EmptiableVm {
+            id,
+            pool,
+            price,
+            tenants: Vec::new(),
+            lifetime: Millis(0),
+            emptying_time: Millis(0),
+        };
+        for (fence, attempt) in state.attempts_on(id).filter(|(_, attempt)| attempt.stopping.is_none()) {
+            let run =
+                state.run(attempt.slot.run).filter(|run| run.gang().is_none() && attempt.loan.is_none())?;
+            let age = now.since(attempt.placed);
+            let was_merged =
+                run.terms.as_ref().is_some_and(|extras| extras.merged.contains_key(&attempt.slot.element));
+            if !is_movable(state, attempt.slot.run, run) || (was_merged && age < MERGE_TIME) {
+                return None;
+            }
+
+            // A run that has stopped saving would hold the VM for an unknown time.
+            let interval = find_save_interval(run)?;
+            let next_save = attempt.find_last_save()?.after(interval);
+            if now > next_save.after(interval) {
+                return None;
+            }
+            if Some(fence) != saved {
+                vm.emptying_time = vm.emptying_time.max(next_save.since(now));
+            }
+
+            // Run times are heavy-tailed, so a run that has lasted for some time is likely to last as long again.
+            vm.lifetime = vm.lifetime.max(age.min(attempt.stated_end().since(now)));
+            vm.tenants.push(Tenant { fence, attempt, run });
+        }
+
+        vm.tenants.sort_by_key(|tenant| Reverse(tenant.attempt.resources.dominant_part(pool.capacity())));
+        (!vm.tenants.is_empty()).then_some(vm)
+    }
+
+    /// Returns whether a merge may empty or fill `node`.
+    fn is_usable(&self, id: NodeId, node: &Node, plan: &Plan) -> bool {
+        let is_taken =
+            plan.spared.contains(&id) || plan.over_quota.contains(&id) || self.changed.contains(&id);
+        node.is_ready() && !is_taken && !self.input.silent.contains(&id)
+    }
+
+    /// Lists the pools on whose VMs `tenant` may continue: that of its `vm`, and its other offers of the same tier.
+    fn list_pools(&self, vm: &EmptiableVm<'a>, tenant: Tenant<'_>) -> Vec<(PoolId, &'a Pool)> {
+        let state = self.input.state;
+        let id = tenant.attempt.slot.run;
+        let mut pools = state.list_offer_pools(id);
+        if pools.is_empty() {
+            pools.push((tenant.run.pool, vm.pool));
+        }
+        pools.retain(|&(to, pool)| {
+            pool.settings.tier == vm.pool.settings.tier
+                && check_pool(state, id, &tenant.run.demand(), (to, pool)).is_ok()
+        });
+        pools
+    }
+
+    /// Places the tenants of `vm` on the fullest VMs that stay anyway. Returns the places, and the tenants that are left.
+    fn fill_spare_room(
+        &self,
+        vm: &EmptiableVm<'a>,
+        busy: &BusyPools,
+        plan: &Plan,
+    ) -> (BTreeMap<Fence, (PoolId, Place)>, Vec<Tenant<'a>>) {
+        let state = self.input.state;
+        let mut filled: BTreeMap<NodeId, FreeCapacity> = BTreeMap::new();
+        let (mut places, mut rest) = (BTreeMap::new(), Vec::new());
+
+        for &tenant in &vm.tenants {
+            let mut options = Vec::new();
+            for (to, pool) in
+                self.list_pools(vm, tenant).into_iter().filter(|(to, _)| !busy.contains(self.index, *to))
+            {
+                let hosts =
+                    self.index.pool_nodes(to).map(|nodes| nodes.hosts(&tenant.run.need)).unwrap_or_default();
+                for (id, node) in hosts.into_iter().filter_map(|(id, _)| Some((id, state.node(id)?))) {
+                    let stays = state.attempts_on(id).any(|(_, attempt)| attempt.stopping.is_none());
+                    let free =
+                        filled.get(&id).copied().unwrap_or_else(|| free_capacity(&node.free, node.gpus));
+                    if id != vm.id
+                        && stays
+                        && self.is_usable(id, node, plan)
+                        && let Some((devices, left)) = place_on(&free, &tenant.run.need)
+                        && self.is_within_price(tenant.attempt.slot.run, tenant.run, pool, &left)
+                    {
+                        options.push((
+                            measure_use(pool.capacity(), &left),
+                            to,
+                            Place { node: id, devices },
+                            left,
+                        ));
+                    }
+                }
+            }
+
+            match options.into_iter().max_by_key(|(used, ..)| *used) {
+                Some((_, to, place, left)) => {
+                    filled.insert(place.node, left);
+                    places.insert(tenant.fence, (to, place));
+                }
+                None => rest.push(tenant),
+            }
+        }
+        (places, rest)
+    }
+
+    /// Returns whether the run's part of a VM of `pool` is within the price that it has stated, if the VM has `left` free.
+    fn is_within_price(&self, id: RunId, run: &Run, pool: &Pool, left: &FreeCapacity) -> bool {
+        let Some(max) = self.input.state.settings(id).and_then(|settings| settings.price_bound.max) else {
+            return true;
+        };
+        let capacity = pool.capacity();
+        let used = to_used(capacity, left).dominant_part(capacity).max(1);
+        let own = run.need.on(capacity).dominant_part(capacity);
+        u128::from(find_nominal_price(&pool.settings.size)) * u128::from(own)
+            <= u128::from(max) * u128::from(used)
+    }
+
+    /// Finds a new serverless VM that replaces `vm` for its `rest`, or else replaces `vm` and one other. Returns what each
+    /// tenant saves, the offer, and whether it takes all tenants.
+    fn find_replacement(
+        &self,
+        vm: &EmptiableVm<'a>,
+        rest: &[Tenant<'a>],
+        busy: &BusyPools,
+        plan: &Plan,
+    ) -> Option<(u64, Rc<OfferView<'a>>, bool)> {
+        let state = self.input.state;
+        let owner = QueueOwner::of_pool(vm.pool)?;
+
+        // The VM of an earlier merge may be the one that these tenants need.
+        let is_booting = state.claims().any(|(_, claim)| claim.is_restart && claim.waits_for_nodes());
+        let has_rented =
+            plan.commands.iter().any(|command| matches!(command, PlanCommand::RequestNode { .. }));
+        if is_booting || has_rented {
+            return None;
+        }
+
+        let mut market = Market::new(self.input, self.index.nodes(), owner);
+        let offers = self.list_rentable_offers(&mut market, vm, busy);
+        let find_cheapest = |tenants: &[Tenant<'_>], vms: &[&EmptiableVm<'_>]| {
+            let offer = offers
+                .iter()
+                .take_while(|offer| pays(vms, offer.price))
+                .find(|it| self.holds_all(it, tenants))?;
+            let saving = vms.iter().map(|vm| vm.price).sum::<u64>() - offer.price;
+            Some((saving, share_saving(vms, offer.price), Rc::clone(offer)))
+        };
+        if let Some((_, each, offer)) = find_cheapest(rest, &[vm]) {
+            return Some((each, offer, false));
+        }
+
+        let pools = state.list_offer_pools(vm.tenants[0].attempt.slot.run);
+        let same_tier = pools.iter().filter(|(_, pool)| pool.settings.tier == vm.pool.settings.tier);
+        let nodes = same_tier.filter_map(|(id, _)| self.index.pool_nodes(*id)).flat_map(|nodes| nodes.free());
+        let partners = nodes
+            .filter(|(_, id)| *id != vm.id)
+            .take(PARTNERS)
+            .filter_map(|(_, id)| self.inspect(id, None, plan));
+        let pairs = partners
+            .filter_map(|other| find_cheapest(&[&vm.tenants[..], &other.tenants].concat(), &[vm, &other]));
+        pairs.max_by_key(|(saving, ..)| *saving).map(|(_, each, offer)| (each, offer, true))
+    }
+
+    /// Lists the offers of the tier of `vm` that could be rented at once, the cheapest first.
+    fn list_rentable_offers(
+        &self,
+        market: &mut Market<'a>,
+        vm: &EmptiableVm<'a>,
+        busy: &BusyPools,
+    ) -> Vec<Rc<OfferView<'a>>> {
+        let state = self.input.state;
+        let ids = state.list_offers(vm.tenants[0].attempt.slot.run);
+        let mut offers = Vec::from_iter(ids.iter().filter_map(|id| market.view(*id)));
+        offers.retain(|offer| {
+            let max_price = state.find_serverless_terms(&offer.account.region).max_price;
+            offer.tier() == vm.pool.settings.tier
+                && max_price.is_none_or(|max| offer.price <= max)
+                && !state.has_failed(&offer.pool)
+                && offer.pool_id.is_none_or(|pool| !busy.contains(self.index, pool) && state.may_choose_pool(pool))
+                // A VM that is evicted often would lose more than it saves.
+                && offer.price_kept_work(MERGE_TIME, self.input.now) <= offer.price + offer.price / 10
+                && market.count_room(offer, Millis::NEVER) > 0
+        });
+        offers.sort_by_key(|offer| offer.price);
+        offers
+    }
+
+    fn holds_all(&self, offer: &OfferView<'_>, tenants: &[Tenant<'_>]) -> bool {
+        let state = self.input.state;
+        let empty = Node::requested(PoolId::NONE, *offer.capacity(), Millis(0));
+        let mut free = Some(free_capacity(&empty.free, empty.gpus));
+        for tenant in tenants {
+            free = free.and_then(|free| place_on(&free, &tenant.run.need)).map(|(_, left)| left);
+        }
+
+        let suits = |tenant: &Tenant<'_>, left: &FreeCapacity| {
+            let id = tenant.attempt.slot.run;
+            state.list_offers(id).contains(&offer.id)
+                && self.is_within_price(id, tenant.run, &offer.pool, left)
+        };
+        free.is_some_and(|left| tenants.iter().all(|tenant| suits(tenant, &left)))
+    }
+
+    /// Returns whether the rules of the pool `to` let `unit` start in `places`, or on a new VM if there are none.
+    fn is_admitted(&self, unit: &SavingUnit<'_>, to: PoolId, places: &[Place]) -> bool {
+        let state = self.input.state;
+        let demand = unit.run.demand();
+        let Some(pool) =
+            state.pool(to).filter(|pool| check_pool(state, unit.id, &demand, (to, pool)).is_ok())
+        else {
+            return false;
+        };
+        unit.imagine_in(self.input, self.index, (to, pool), |scenario| match places {
+            [] => scenario.has_quota(&Eligibility::new(unit.id, &demand), &demand),
+            places => scenario.fits_at(unit.id, &demand, places),
+        })
+    }
+}
+
+/// Returns whether replacing `vms` by a VM of `new_price`, which is 0 for none, saves a tenth of their price, and more than
+/// the moves cost.
+fn pays(vms: &[&EmptiableVm<'_>], new_price: u64) -> bool {
+    let price: u64 = vms.iter().map(|vm| vm.price).sum();
+    let emptying_time = vms.iter().map(|vm| vm.emptying_time).max().unwrap_or_default();
+    let lifetime = vms.iter().map(|vm| vm.lifetime).min().unwrap_or_default();
+    if new_price > price - price / 10 || (new_price > 0 && emptying_time > MERGE_TIME) {
+        return false;
+    }
+
+    // The old VMs are paid until their idle time is over. A restart is taken to last as long as a boot.
+    let pool = vms[0].pool;
+    let overlap = emptying_time.after(pool.settings.idle_time_before_scale_down);
+    let cost = |price: u64, time: Millis| u128::from(price) * u128::from(time.0);
+    cost(price - new_price, lifetime.since(overlap))
+        > cost(price, pool.usual_boot_time()) + cost(new_price, overlap)
+}
+
+/// Returns each tenant's part of what replacing `vms` saves in an hour, or 0 if a price is unknown.
+fn share_saving(vms: &[&EmptiableVm<'_>], new_price: u64) -> u64 {
+    let price: u64 = vms.iter().map(|vm| vm.pool.settings.size.hourly_price_micros).sum();
+    price.saturating_sub(new_price) / vms.iter().map(|vm| vm.tenants.len() as u64).sum::<u64>()
+}
+
+/// Returns the devices that `need` takes of `free`, and what is left. A run that needs a whole node shares none.
+fn place_on(free: &FreeCapacity, need: &Need) -> Option<(Devices, FreeCapacity)> {
+    let Need::Part(part) = need else { return None };
+    free.ways(&task_shape(part)?).next()
+}
+
+fn to_used(capacity: &Resources, free: &FreeCapacity) -> Resources {
+    capacity.minus(&free.to_resources()).unwrap_or_default()
+}
+
+/// Returns how full a VM is that has `free` left, as the mean over its resources in millionths.
+fn measure_use(capacity: &Resources, free: &FreeCapacity) -> u64 {
+    let used = to_used(capacity, free);
+    let none = Resources::default();
+    let parts = [
+        Resources { vcpu: used.vcpu, ..none },
+        Resources { memory_mib: used.memory_mib, ..none },
+        Resources { gpu_milli: used.gpu_milli, ..none },
+    ];
+    parts.iter().map(|part| part.dominant_part(capacity)).sum::<u64>()
+        / if capacity.gpu_milli > 0 { 3 } else { 2 }
+}
