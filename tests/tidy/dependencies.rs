@@ -312,8 +312,18 @@ fn the_core_depends_only_on_listed_crates() {
 #[test]
 fn the_keeper_has_no_async_runtime() {
     let ours = ["tidegate-keeper", "tidegate-frame", "tidegate-os"];
-    let blocking =
-        ["crc32fast", "libc", "memchr", "nix", "rmp-serde", "rustix", "serde", "thiserror", "tracing"];
+    let blocking = [
+        "crc32fast",
+        "libc",
+        "memchr",
+        "nix",
+        "procfs-core",
+        "rmp-serde",
+        "rustix",
+        "serde",
+        "thiserror",
+        "tracing",
+    ];
     let mut offenders = Vec::new();
     for package in packages().iter().filter(|package| ours.contains(&package.name.as_str())) {
         let beyond =

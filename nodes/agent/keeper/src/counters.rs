@@ -9,12 +9,10 @@ use std::{
     path::{Path, PathBuf},
 };
 
+use tidegate_os::procfs::{self, ProcfsProcess};
 use tidegate_os::{clock::boot_us, env_vars};
 
-use super::{
-    cgroup::find_own_folders,
-    procfs::{self, ProcfsProcess},
-};
+use super::cgroup::find_own_folders;
 
 /// A cache of the machine's processes. They are listed when the first run needs them, and then reused for all runs.
 #[derive(Debug, Default)]
@@ -63,7 +61,7 @@ impl RunCounters {
         if counted_us.is_none() {
             self.add_processes(&mut pids, table);
         }
-        let of_processes = || pids.iter().filter_map(|pid| cpu_us(*pid)).sum::<u64>();
+        let of_processes = || pids.iter().filter_map(|pid| procfs::read_cpu_us(*pid)).sum::<u64>();
         let cpu_us = counted_us.unwrap_or_else(of_processes);
         let now_us = boot_us();
         let counted_bytes = self.file("memory.stat").and_then(|stat| cgroup_memory_bytes(&stat));
@@ -137,13 +135,6 @@ fn cgroup_memory_bytes(stat: &str) -> Option<u64> {
     };
     resident(["anon", "file_mapped", "shmem"])
         .or_else(|| resident(["total_rss", "total_mapped_file", "total_shmem"]))
-}
-
-/// Returns the CPU time of the process `pid` and of the children that it has waited for, in microseconds.
-fn cpu_us(pid: i32) -> Option<u64> {
-    let stat = procfs::read_text(pid, "stat")?;
-    let times = stat.rsplit_once(") ")?.1.split(' ').skip(11).take(4);
-    Some(times.filter_map(|ticks| ticks.parse::<u64>().ok()).sum::<u64>() * procfs::tick_us())
 }
 
 /// Returns the proportional set size of the process `pid` in bytes, so that forked data loaders do not count their

@@ -48,7 +48,6 @@ pub mod masking;
 mod orders;
 mod orphans;
 mod output;
-pub mod procfs;
 mod program;
 pub mod protocol;
 mod reaper;

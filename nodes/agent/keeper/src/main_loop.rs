@@ -17,6 +17,7 @@ use std::{
 };
 
 use rustix::event::{EventfdFlags, PollFd, PollFlags, Timespec, eventfd, poll};
+use tidegate_os::procfs;
 
 use super::{
     KeeperConfig, KeeperError, KeeperState, accept, cgroup, deadlines, descriptors,
@@ -25,7 +26,7 @@ use super::{
     journal::{Journal, JournalRecord},
     lease::{self, LeaseWatch},
     ledger::AttemptLedger,
-    link, orders, procfs,
+    link, orders,
     protocol::Cause,
     reaper, recover,
     run::RunProcess,
@@ -128,7 +129,8 @@ fn take_over(config: &KeeperConfig, folder: &KeeperFolder) -> Result<Arc<KeeperS
     let (root, confinement) = cgroup::detect(&name, config.cgroups);
     let mut opened = || {
         recover::report_lost(&mut ledger, &inheritance)?;
-        ledger.begin(JournalRecord::Opened { boot_id: procfs::boot_id()?, cgroup_roots: root.folders() })
+        ledger
+            .begin(JournalRecord::Opened { boot_id: procfs::read_pid_scope()?, cgroup_roots: root.folders() })
     };
     opened().map_err(KeeperError::cannot("write its journal"))?;
     let lease = LeaseWatch::new().map_err(KeeperError::cannot("make a timer"))?;

@@ -11,9 +11,9 @@ use std::{
 
 use rustix::process::Pid;
 use tidegate_os::env_vars;
+use tidegate_os::procfs::{self, ProcfsProcess};
 
 use super::{
-    procfs::{self, ProcfsProcess},
     reaper::{reap_if_ended, reaping, send_sigkill},
     run::RunProcess,
 };

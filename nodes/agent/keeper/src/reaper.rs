@@ -6,8 +6,7 @@ use std::{
 };
 
 use rustix::process::{Pid, Signal, WaitId, WaitIdOptions, kill_process, waitid};
-
-use super::procfs;
+use tidegate_os::procfs;
 
 /// A lock that is held from reading a process id until signalling it. Nothing is reaped in between, so the id cannot be
 /// reused.

@@ -8,12 +8,12 @@ use std::{
 
 use rustix::process::{Pid, Signal, kill_process};
 use tidegate_os::env_vars;
+use tidegate_os::procfs::{self, ProcfsProcess};
 
 use super::{
     cgroup,
     journal::JournalRecord,
     ledger::{AttemptLedger, DeadKeeperState, OrphanedAttempt},
-    procfs::{self, ProcfsProcess},
     protocol::{Cause, CommandOutcome, Exit},
     slot::unix_us,
 };
@@ -26,7 +26,7 @@ pub(super) fn clear(inheritance: &DeadKeeperState, folder_id: &str) -> io::Resul
     for root in &inheritance.cgroup_roots {
         cgroup::remove_tree(root)?;
     }
-    if inheritance.unfinished.is_empty() || inheritance.boot_id != Some(procfs::boot_id()?) {
+    if inheritance.unfinished.is_empty() || inheritance.boot_id != Some(procfs::read_pid_scope()?) {
         return Ok(());
     }
     let deadline = Instant::now() + KILL_TIMEOUT;
@@ -52,7 +52,7 @@ pub(super) fn clear(inheritance: &DeadKeeperState, folder_id: &str) -> io::Resul
 
 /// Records the unfinished attempts as lost.
 pub(super) fn report_lost(ledger: &mut AttemptLedger, inheritance: &DeadKeeperState) -> io::Result<()> {
-    let reason = if inheritance.boot_id == Some(procfs::boot_id()?) {
+    let reason = if inheritance.boot_id == Some(procfs::read_pid_scope()?) {
         "the node's keeper died while the attempt ran; its remaining processes have been killed"
     } else {
         "its machine lost power or was rebooted while the attempt ran"
@@ -122,7 +122,7 @@ mod tests {
     #[test]
     fn a_reboot_is_not_blamed_on_the_keeper() {
         for (boot_id, expected) in
-            [("another".to_owned(), "lost power"), (procfs::boot_id().unwrap(), "keeper died")]
+            [("another".to_owned(), "lost power"), (procfs::read_pid_scope().unwrap(), "keeper died")]
         {
             let folder = tempfile::tempdir().unwrap();
             let journal = Journal::open(&folder.path().join("j")).unwrap().journal;

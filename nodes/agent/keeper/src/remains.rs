@@ -6,11 +6,10 @@ use rustix::{
     io::Errno,
     process::{Pid, test_kill_process},
 };
-
-use super::procfs::{self, ProcfsProcess};
+use tidegate_os::procfs::{self, ProcfsProcess};
 
 /// The kernel's flag for a thread that is exiting.
-const PF_EXITING: u64 = 0x4;
+const PF_EXITING: u32 = 0x4;
 
 /// What is left of a command and of the processes that it started.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -82,7 +81,7 @@ fn read_process_life(pid: i32) -> ThreadLife {
     let mut life = ThreadLife::Dead;
     for thread in threads {
         let stat = thread.and_then(|thread| fs::read(thread.path().join("stat"))).unwrap_or_default();
-        life = life.max(parse_life(&String::from_utf8_lossy(&stat)).unwrap_or(ThreadLife::Alive));
+        life = life.max(parse_life(&stat).unwrap_or(ThreadLife::Alive));
         if life == ThreadLife::Alive {
             break;
         }
@@ -90,16 +89,15 @@ fn read_process_life(pid: i32) -> ThreadLife {
     life
 }
 
-fn parse_life(stat: &str) -> Option<ThreadLife> {
-    let fields: Vec<&str> = stat.rsplit_once(") ")?.1.split(' ').collect();
-    let parse = |field: usize| fields.get(field)?.parse::<u64>().ok();
-    let (flags, pending_signals) = (parse(6)?, parse(28)?);
-    Some(match *fields.first()? {
-        "Z" | "X" => ThreadLife::Dead,
-        _ if flags & PF_EXITING != 0 || pending_signals & (1 << (libc::SIGKILL - 1)) != 0 => {
-            ThreadLife::Dying
-        }
-        _ => ThreadLife::Alive,
+fn parse_life(content: &[u8]) -> Option<ThreadLife> {
+    let stat = procfs::parse_stat(content)?;
+    let is_killed = stat.flags & PF_EXITING != 0 || stat.signal & (1 << (libc::SIGKILL - 1)) != 0;
+    Some(if procfs::has_ended(&stat) {
+        ThreadLife::Dead
+    } else if is_killed {
+        ThreadLife::Dying
+    } else {
+        ThreadLife::Alive
     })
 }
 
@@ -127,7 +125,8 @@ mod tests {
     #[test]
     fn a_blocked_thread_is_dying_only_if_it_has_been_killed() {
         let parse = |flags: u64, signals: u64| {
-            parse_life(&format!("5 (a) Z) D 1 5 5 0 -1 {flags} {}{signals} 0", "0 ".repeat(21)))
+            let zeros = "0 ".repeat(21);
+            parse_life(format!("5 (a) Z) D 1 5 5 0 -1 {flags} {zeros}{signals} {zeros}").as_bytes())
         };
         assert_eq!(parse(0x40_0000, 1 << 14), Some(ThreadLife::Alive));
         assert_eq!(parse(0x40_0000, 256), Some(ThreadLife::Dying));

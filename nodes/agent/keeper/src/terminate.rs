@@ -1,10 +1,11 @@
 //! Sends one SIGTERM to each process of a run, including those outside its process group: children of `timeout` or
 //! `setsid`, and daemons.
 
+mod image;
 mod roles;
 
 use std::{
-    fs, io,
+    io,
     ops::Range,
     sync::{Arc, Mutex},
     thread,
@@ -15,10 +16,10 @@ use rustix::{
     io::Errno,
     process::{Pid, Signal, getpgid, getpid, kill_process, kill_process_group},
 };
-use tidegate_os::{env_vars, locked};
+use tidegate_os::{env_vars, locked, procfs};
 
 use self::roles::{DeferredStop, StopOrder};
-use super::{cgroup::Cgroup, procfs, strict_script::SCRIPT_NAME};
+use super::{cgroup::Cgroup, strict_script::SCRIPT_NAME};
 
 /// The interval for checking whether the programs for which other processes were spared have ended.
 const DEFERRED_POLL: Duration = Duration::from_millis(20);
@@ -84,10 +85,10 @@ fn descends_from_keeper(pid: Pid) -> bool {
 }
 
 fn is_launcher_of_ranks(pid: i32) -> bool {
-    let line = fs::read(format!("/proc/{pid}/cmdline")).unwrap_or_default();
-    let args: Vec<&[u8]> = line.split(|byte| *byte == 0).collect();
+    let args = procfs::read_arguments(pid);
     // Exclude the shell that runs a preparation script, because its arguments end with the command that follows it.
-    matches!(args[..], [.., b"ranks", b"run", _, b""]) && !args.contains(&SCRIPT_NAME.as_bytes())
+    matches!(&args[..], [.., ranks, run, _] if ranks == "ranks" && run == "run")
+        && !args.iter().any(|arg| arg == SCRIPT_NAME)
 }
 
 /// Returns the process `leader`, the members of the session that it leads, the processes in `more`, and all their

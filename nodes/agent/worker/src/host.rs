@@ -14,9 +14,9 @@ pub(crate) fn hello(node: u64) -> MachineHello {
 /// Returns an identifier of this boot, made of the kernel's boot id and the network namespace, which distinguishes
 /// containers on one host.
 pub fn boot() -> String {
-    let kernel = fs::read_to_string("/proc/sys/kernel/random/boot_id").unwrap_or_default();
+    let kernel = tidegate_os::procfs::read_boot_id().unwrap_or_default();
     let network = fs::read_link("/proc/self/ns/net").unwrap_or_default();
-    format!("{} {}", kernel.trim(), network.display())
+    format!("{kernel} {}", network.display())
 }
 
 #[cfg(test)]

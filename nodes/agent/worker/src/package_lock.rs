@@ -35,9 +35,9 @@ fn holder(files: &[&Path]) -> Option<String> {
         let mut fields = line.split_whitespace().skip_while(|field| *field != "WRITE").skip(1);
         let process = fields.next()?;
         let file = fields.next()?;
-        files.iter().any(|known| file.ends_with(known)).then(|| process.to_owned())
+        files.iter().any(|known| file.ends_with(known)).then(|| process.parse::<i32>().ok())?
     })?;
-    let name = fs::read_to_string(format!("/proc/{process}/comm")).unwrap_or_default();
+    let name = tidegate_os::procfs::read_text(process, "comm").unwrap_or_default();
     Some(format!("{} (process {process})", name.trim()))
 }
 

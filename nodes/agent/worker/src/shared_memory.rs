@@ -12,8 +12,9 @@ use std::{
 };
 
 use rustix::fs::{major, minor};
-use tidegate_keeper::{procfs, terminate::find_process_family};
+use tidegate_keeper::terminate::find_process_family;
 use tidegate_os::clock::boot_us;
+use tidegate_os::procfs;
 
 use crate::folder::ignore_absent;
 

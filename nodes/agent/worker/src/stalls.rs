@@ -12,10 +12,11 @@ use std::{collections::BTreeMap, fs, io, os::unix::fs::MetadataExt, path::Path, 
 
 use serde::{Deserialize, Serialize};
 use tidegate_keeper::{
-    counters, procfs,
+    counters,
     strict_script::{ScriptOutcome, ScriptState},
 };
 use tidegate_os::atomic_file::{self, Durability, PRIVATE};
+use tidegate_os::procfs;
 use tidegate_types::{
     ids::Fence,
     stall::{StallKind, StallReport},

@@ -1,11 +1,12 @@
 //! Deletes folders, even if their owner has removed permissions from them, but never through a mount.
 
 use std::{
-    ffi::OsString,
     fs, io,
-    os::unix::{ffi::OsStringExt, fs::PermissionsExt},
+    os::unix::fs::PermissionsExt,
     path::{Path, PathBuf},
 };
+
+use crate::procfs::list_mounts;
 
 /// Deletes `folder` with all its content. Succeeds if the folder does not exist.
 ///
@@ -29,34 +30,11 @@ pub fn remove_folder(folder: &Path) -> io::Result<()> {
 /// Returns the mount points at and below `folder`, in the order in which they were mounted. The path `folder` must
 /// contain no symbolic links.
 pub fn list_mounts_below(folder: &Path) -> io::Result<Vec<PathBuf>> {
-    Ok(list_mounts()?.into_iter().map(|(point, _)| point).filter(|point| point.starts_with(folder)).collect())
-}
-
-/// Returns all mount points in the order in which they were mounted, each with the type of its file system.
-pub fn list_mounts() -> io::Result<Vec<(PathBuf, String)>> {
-    let table = match fs::read("/proc/self/mountinfo") {
-        Err(error) if error.kind() == io::ErrorKind::NotFound => Vec::new(),
-        table => table?,
-    };
-    let parse = |line: &[u8]| {
-        let mut fields = line.split(|byte| *byte == b' ');
-        let point = unescape(fields.nth(4)?);
-        let kind = fields.skip_while(|field| *field != b"-").nth(1).unwrap_or_default();
-        Some((point, String::from_utf8_lossy(kind).into_owned()))
-    };
-    Ok(table.split(|byte| *byte == b'\n').filter_map(parse).collect())
-}
-
-/// Decodes a path from the mount table, in which the kernel writes white space and backslashes as a backslash and three
-/// octal digits.
-fn unescape(written: &[u8]) -> PathBuf {
-    let mut parts = written.split(|byte| *byte == b'\\');
-    let mut bytes = parts.next().unwrap_or_default().to_vec();
-    for (digits, rest) in parts.filter_map(|part| part.split_at_checked(3)) {
-        bytes.push(digits.iter().fold(0, |byte, digit| byte << 3 | digit & 7));
-        bytes.extend(rest);
-    }
-    OsString::from_vec(bytes).into()
+    Ok(list_mounts()?
+        .into_iter()
+        .map(|mount| mount.point)
+        .filter(|point| point.starts_with(folder))
+        .collect())
 }
 
 fn remove_around(folder: &Path, mounts: &[PathBuf]) -> io::Result<()> {

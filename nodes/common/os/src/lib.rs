@@ -5,7 +5,7 @@
 //! - Files: `atomic_file` replaces files atomically, `closed_folders` deletes folders without crossing mounts, and
 //!   `large_files` and `parallel` speed up work on large files. `permissions` and `reserved_file` keep secrets private.
 //! - Processes: `command` runs a program with a timeout, `search_path` finds other programs, `program` finds this
-//!   program's own file, and `restarts` computes the back-off before a restart.
+//!   program's own file, `procfs` reads `/proc`, and `restarts` computes the back-off before a restart.
 //! - Users: `unix_user` looks up Unix accounts, and runs commands and accesses files with their rights. `sandbox`
 //!   hides files and processes from a command.
 //! - Others: `env_vars` has the names of all environment variables, `clock` reads the boot clock, and `erased` erases
@@ -24,6 +24,8 @@ pub mod erased;
 pub mod large_files;
 pub mod parallel;
 pub mod permissions;
+#[cfg(target_os = "linux")]
+pub mod procfs;
 #[cfg(target_os = "linux")]
 pub mod program;
 pub mod reserved_file;

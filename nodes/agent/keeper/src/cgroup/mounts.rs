@@ -1,9 +1,13 @@
 //! Finds where the cgroup hierarchies are mounted, and a process's cgroup in each.
 
 use std::{
+    ffi::OsStr,
     fs, io,
+    os::unix::ffi::OsStrExt,
     path::{Path, PathBuf},
 };
+
+use tidegate_os::procfs::{MountEntry, list_mounts};
 
 /// The visible cgroup hierarchies.
 #[derive(Debug, Default)]
@@ -26,9 +30,7 @@ impl Mounts {
 
     /// Reads the hierarchies, with the cgroups of `process`, which is a directory name in `/proc`.
     pub(super) fn of(process: &str) -> io::Result<Self> {
-        let mounts = fs::read_to_string("/proc/self/mountinfo")?;
-        let groups = fs::read_to_string(format!("/proc/{process}/cgroup"))?;
-        Ok(Self::parse(&mounts, &groups))
+        Ok(Self::parse(&list_mounts()?, &fs::read(format!("/proc/{process}/cgroup"))?))
     }
 
     /// Returns the folder of the process's cgroup in each hierarchy.
@@ -50,32 +52,24 @@ impl Mounts {
         Some(&self.hierarchies.iter().find(|one| one.controllers.is_none())?.current)
     }
 
-    fn parse(mounts: &str, groups: &str) -> Self {
-        let hierarchies = mounts.lines().filter_map(|line| hierarchy(line, groups)).collect();
-        Self { hierarchies }
+    fn parse(mounts: &[MountEntry], groups: &[u8]) -> Self {
+        Self { hierarchies: mounts.iter().filter_map(|mount| hierarchy(mount, groups)).collect() }
     }
 }
 
-/// Parses a line of mountinfo: `36 35 0:30 /root /mount/point options - type source super-options`.
-fn hierarchy(line: &str, groups: &str) -> Option<Hierarchy> {
-    let (mount, file_system) = line.split_once(" - ")?;
-    let mut mount = mount.split(' ').skip(3);
-    let root = mount.next()?;
-    let point = mount.next()?;
-    let mut file_system = file_system.split(' ');
-    let kind = file_system.next()?;
-    let options = file_system.nth(1)?;
+/// Returns the hierarchy that `mount` shows, if it is one. `groups` is the content of `/proc/PID/cgroup`.
+fn hierarchy(mount: &MountEntry, groups: &[u8]) -> Option<Hierarchy> {
     // Each line looks like `4:memory:/path`, or `0::/path` for the unified hierarchy.
-    let mut groups = groups.lines().filter_map(|line| {
-        let mut fields = line.splitn(3, ':').skip(1);
-        Some((fields.next()?, fields.next()?))
+    let mut groups = groups.split(|byte| *byte == b'\n').filter_map(|line| {
+        let mut fields = line.splitn(3, |byte| *byte == b':').skip(1);
+        Some((str::from_utf8(fields.next()?).ok()?, OsStr::from_bytes(fields.next()?)))
     });
-    let (controllers, path) = match kind {
+    let (controllers, path) = match mount.kind.as_str() {
         "cgroup2" => (None, groups.find(|(names, _)| names.is_empty())?.1),
         "cgroup" => {
             let of_mount = |names: &str| {
                 !names.is_empty()
-                    && names.split(',').all(|name| options.split(',').any(|option| option == name))
+                    && names.split(',').all(|name| mount.options.split(',').any(|option| option == name))
             };
             let (names, path) = groups.find(|(names, _)| of_mount(names))?;
             (Some(names.split(',').map(str::to_owned).collect()), path)
@@ -83,21 +77,18 @@ fn hierarchy(line: &str, groups: &str) -> Option<Hierarchy> {
         _ => return None,
     };
     // In a container the mount may show only a part of the hierarchy.
-    let below = Path::new(path).strip_prefix(root).ok()?;
-    let current = Path::new(&unescape(point)).join(below);
-    Some(Hierarchy { controllers, current })
-}
-
-/// Decodes the characters that mountinfo escapes; a space is `\040`.
-fn unescape(point: &str) -> String {
-    point.replace("\\040", " ").replace("\\011", "\t").replace("\\134", "\\")
+    let below = Path::new(path).strip_prefix(&mount.root).ok()?;
+    Some(Hierarchy { controllers, current: mount.point.join(below) })
 }
 
 #[cfg(test)]
 mod tests {
+    use tidegate_os::procfs::parse_mounts;
+
     use super::*;
 
-    const HYBRID: &str = "\
+    const HYBRID: &[u8] = b"\
+30 23 8:17 / /media/caf\xe9 rw - vfat /dev/sdb1 rw
 31 23 0:28 / /sys/fs/cgroup rw,relatime - tmpfs tmpfs rw,mode=755
 32 31 0:29 / /sys/fs/cgroup/cpu,cpuacct rw,relatime - cgroup cgroup rw,cpu,cpuacct
 33 31 0:30 /docker/x /sys/fs/cgroup/memory rw - cgroup cgroup rw,memory
@@ -106,8 +97,8 @@ mod tests {
 
     #[test]
     fn our_cgroup_is_found_in_each_hierarchy() {
-        let groups = "4:memory:/docker/x/y\n1:cpu,cpuacct:/\n9:name=systemd:/z\n0::/u\n";
-        let mounts = Mounts::parse(HYBRID, groups);
+        let groups = b"4:memory:/docker/x/y\n1:cpu,cpuacct:/\n9:name=systemd:/caf\xe9\n0::/u\n";
+        let mounts = Mounts::parse(&parse_mounts(HYBRID), groups);
         assert_eq!(mounts.v1("cpu"), Some(Path::new("/sys/fs/cgroup/cpu,cpuacct/")));
         assert_eq!(mounts.v1("memory"), Some(Path::new("/sys/fs/cgroup/memory/y")));
         assert_eq!(mounts.v1("pids"), None);
@@ -116,7 +107,7 @@ mod tests {
 
     #[test]
     fn a_cgroup_outside_the_mount_is_not_used() {
-        let mounts = Mounts::parse(HYBRID, "4:memory:/elsewhere\n");
+        let mounts = Mounts::parse(&parse_mounts(HYBRID), b"4:memory:/elsewhere\n");
         assert_eq!(mounts.v1("memory"), None);
     }
 }

@@ -4,8 +4,9 @@ use std::{collections::HashMap, fs, iter, time::Duration};
 
 use libc::{SIGBUS, SIGFPE, SIGILL, SIGSEGV, SIGTERM};
 use rustix::process::Pid;
+use tidegate_os::procfs::{self, ProcfsProcess};
 
-use crate::procfs::{self, ProcessImage, ProcfsProcess};
+use super::image::ProcessImage;
 
 /// The names of shells. Shells are a special case: their forks are commands of their own, and they handle SIGTERM for
 /// any `trap`.

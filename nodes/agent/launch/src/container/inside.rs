@@ -144,7 +144,6 @@ pub(super) fn switch_in_namespace(users: BorrowedFd<'_>, user: u32, group: u32) 
 
 /// Returns `true` if `process` is a launcher that has not executed the command of its run yet.
 fn is_entering(process: i32) -> bool {
-    let line = fs::read(format!("/proc/{process}/cmdline")).unwrap_or_default();
-    let mut args = line.split(|byte| *byte == 0);
-    args.next().is_some_and(|program| program.ends_with(b"/tidegate")) && args.next() == Some(b"contained")
+    let args = tidegate_os::procfs::read_arguments(process);
+    matches!(&args[..], [program, verb, ..] if program.as_encoded_bytes().ends_with(b"/tidegate") && verb == "contained")
 }

@@ -6,7 +6,7 @@ use std::{
 };
 
 use rustix::process::{Pid, Signal, WaitOptions, kill_process, wait};
-use tidegate_keeper::procfs;
+use tidegate_os::procfs;
 
 /// The maximum time to wait for killed processes to die.
 const KILL_TIMEOUT: Duration = Duration::from_secs(5);

@@ -3,17 +3,15 @@
 
 use std::{
     ffi::{CStr, CString, OsString},
-    fs, io,
+    io,
     os::unix::{ffi::OsStringExt, process::CommandExt},
     path::{Path, PathBuf},
     process::{Child, Command},
     sync::Arc,
 };
 
-use tidegate_keeper::{
-    join_command,
-    procfs::{self, ProcfsProcess},
-};
+use tidegate_keeper::join_command;
+use tidegate_os::procfs::{self, ProcfsProcess};
 use tidegate_os::{
     env_vars, program::IN_CONTAINER, sandbox::Sandbox, search_path::shell_program, unix_user::RunUser,
 };
@@ -143,19 +141,12 @@ pub(crate) fn begin_session(has_terminal: bool) -> io::Result<()> {
 /// Returns the environment variables that the process `command` was started with. A program can overwrite its own, as
 /// some do to set a title. In that case the variables of one of its descendants are used.
 fn read_variables(command: i32, fence: u64) -> Result<Vec<(OsString, OsString)>, SurroundingsError> {
-    let marker = format!("{}={fence}", env_vars::TIDEGATE_FENCE);
+    let fence = fence.to_string();
     let mut tree = vec![command];
     procfs::add_descendants(&mut tree, &procfs::list_processes().unwrap_or_default());
-    let read = |pid: &i32| fs::read(format!("/proc/{pid}/environ")).ok();
-    let is_whole = |text: &Vec<u8>| text.split(|byte| *byte == 0).any(|one| one == marker.as_bytes());
-    let Some(text) = tree.iter().filter_map(read).find(is_whole) else {
-        return Err(SurroundingsError::VariablesOverwritten);
-    };
-    let pair = |one: &[u8]| {
-        let at = one.iter().position(|byte| *byte == b'=')?;
-        Some((OsString::from_vec(one[..at].to_vec()), OsString::from_vec(one[at + 1..].to_vec())))
-    };
-    Ok(text.split(|byte| *byte == 0).filter_map(pair).collect())
+    let mut all = tree.into_iter().filter_map(|pid| procfs::read_environment(pid).ok());
+    all.find(|variables| procfs::find_variable(variables, env_vars::TIDEGATE_FENCE) == Some(fence.as_str()))
+        .ok_or(SurroundingsError::VariablesOverwritten)
 }
 
 /// If `variables` are those of a session, makes its directory their `PWD`, and returns that directory.

@@ -9,11 +9,9 @@ use std::{
 };
 
 use rustix::process::{Pid, Signal, kill_process_group};
-use tidegate_keeper::{
-    procfs::{self, ProcfsProcess},
-    terminate::{self, HelperDeadline},
-};
+use tidegate_keeper::terminate::{self, HelperDeadline};
 use tidegate_os::env_vars;
+use tidegate_os::procfs::{self, ProcfsProcess};
 use tokio::{
     fs::File,
     process::{Child, Command},

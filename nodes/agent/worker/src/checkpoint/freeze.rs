@@ -16,7 +16,8 @@ use rustix::{
     io::Errno,
     process::{Pid, Signal, kill_process},
 };
-use tidegate_keeper::{procfs, terminate::find_process_family};
+use tidegate_keeper::terminate::find_process_family;
+use tidegate_os::procfs;
 use tidegate_os::search_path::shell_program;
 
 /// A shell script that reads process ids from its standard input, and sends them SIGCONT once the input is closed,
@@ -83,8 +84,6 @@ fn stop_family(command: u32, guard: &mut impl Write) -> io::Result<()> {
 /// A process that a person or a debugger has stopped must stay stopped. MPI launchers are left out too, because Open
 /// MPI's would print a line for each SIGCONT.
 fn is_spared(pid: Pid) -> bool {
-    let stat = procfs::read_text(pid.as_raw_nonzero().get(), "stat").unwrap_or_default();
-    let (head, fields) = stat.rsplit_once(") ").unwrap_or_default();
-    fields.starts_with(['T', 't'])
-        || head.split_once(" (").is_some_and(|(_, name)| MPI_LAUNCHERS.contains(&name))
+    procfs::read_stat(pid.as_raw_nonzero().get())
+        .is_some_and(|stat| matches!(stat.state, 'T' | 't') || MPI_LAUNCHERS.contains(&stat.comm.as_str()))
 }

@@ -21,8 +21,8 @@ use std::{
 };
 
 use rustix::process::geteuid;
-use tidegate_keeper::procfs;
 use tidegate_launch::container::{CheckpointMount, ContainerFiles, ContainerPlan};
+use tidegate_os::procfs;
 use tidegate_os::{
     closed_folders::remove_folder, env_vars, search_path::shell_program, unix_user::UnixAccount,
 };

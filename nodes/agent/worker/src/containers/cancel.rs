@@ -6,7 +6,7 @@
 use std::{fs, time::Duration};
 
 use rustix::process::{Pid, Signal, kill_process};
-use tidegate_keeper::procfs;
+use tidegate_os::procfs;
 use tokio::{
     io::{AsyncRead, copy, sink},
     process::Child,

@@ -5,7 +5,7 @@ use std::{
     path::{Component, Path, PathBuf},
 };
 
-use tidegate_os::closed_folders::list_mounts;
+use tidegate_os::procfs::list_mounts;
 
 /// The types of file systems that depend on no server.
 const LOCAL_TYPES: [&str; 14] = [
@@ -26,7 +26,7 @@ impl RemoteMounts {
             tracing::warn!(%error, "cannot list the mounts, so storing results may wait for any of them");
             Vec::new()
         });
-        Self::select(mounts, needed)
+        Self::select(mounts.into_iter().map(|mount| (mount.point, mount.kind)).collect(), needed)
     }
 
     /// Lists the remote mounts that `outputs` and `logs` in the canonical working directory `work` do not need.

@@ -7,7 +7,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-use tidegate_keeper::procfs;
+use tidegate_os::procfs;
 use tidegate_os::unix_user::find_user_name;
 
 use super::smi_output::clean_text;

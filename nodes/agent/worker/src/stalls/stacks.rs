@@ -11,10 +11,8 @@ use std::{
 };
 
 use futures_util::{StreamExt, stream};
-use tidegate_keeper::{
-    counters::{MachineProcesses, RunCounters},
-    procfs::{self, ProcfsProcess},
-};
+use tidegate_keeper::counters::{MachineProcesses, RunCounters};
+use tidegate_os::procfs::{self, ProcfsProcess};
 use tidegate_os::{
     atomic_file::{self, Durability, PRIVATE},
     command::exchange,

@@ -1,7 +1,7 @@
 //! Finds a `torchrun` that trains on one node only, also where a script hides its call from the check at submission.
 
-use tidegate_keeper::procfs;
 use tidegate_os::env_vars::{GROUP_WORLD_SIZE, PET_NNODES};
+use tidegate_os::procfs;
 use tidegate_spec::torchrun;
 
 /// Returns whether the process `pid` is such a `torchrun`, or one of its workers.

@@ -1,6 +1,6 @@
 //! The Unix user and the resource limits with which a command executes.
 
-use std::{fs, io, ptr};
+use std::{io, ptr};
 
 use serde::{Deserialize, Serialize};
 
@@ -21,12 +21,7 @@ pub struct RunUser {
 impl RunUser {
     /// Returns the user of the running process with the id `process`, with the limits of that process.
     pub fn from_process(process: i32) -> io::Result<Self> {
-        // Decode lossily: the status includes the process name, which the kernel may have truncated in the middle of a
-        // character.
-        let read = |file: &str| {
-            fs::read(format!("/proc/{process}/{file}"))
-                .map(|bytes| String::from_utf8_lossy(&bytes).into_owned())
-        };
+        let read = |file: &str| crate::procfs::read_text(process, file).ok_or(io::ErrorKind::NotFound);
         let status = read("status")?;
         let limits = read("limits")?;
         let numbers = |key: &str| -> Vec<u32> {
@@ -95,6 +90,8 @@ pub(super) fn parse_limits(text: &str) -> Option<Vec<(u64, u64)>> {
 
 #[cfg(test)]
 mod tests {
+    use std::fs;
+
     use rustix::process::{Resource, getrlimit};
 
     use super::*;

@@ -3,10 +3,7 @@
 use std::{
     ffi::{OsStr, OsString},
     io,
-    os::{
-        fd::OwnedFd,
-        unix::{ffi::OsStrExt, process::CommandExt},
-    },
+    os::{fd::OwnedFd, unix::process::CommandExt},
     path::PathBuf,
     process::{Child, Command, Stdio},
 };
@@ -16,6 +13,7 @@ use rustix::{
     process::{Pid, PidfdFlags, Signal, WaitId, WaitIdOptions, pidfd_open, waitid},
 };
 use tidegate_os::env_vars;
+use tidegate_os::procfs;
 
 use super::{
     folder::{LocalNodeFolder, PidRecord},
@@ -87,7 +85,7 @@ impl AgentCommand {
     /// the process with the node's marker variable and an agent's arguments.
     pub(super) fn find(&self, folder: &LocalNodeFolder) -> io::Result<Option<AgentProcess>> {
         if let Some(record) = folder.pid_record()
-            && record.boot == process_table::boot_id()?
+            && record.boot == procfs::read_boot_id()?
         {
             let pid = record.pid;
             let started = record.started;
@@ -96,8 +94,7 @@ impl AgentCommand {
             }
         }
         let wanted = self.all_arguments(folder);
-        let is_agent =
-            |id: &ProcessId| arguments_match(&process_table::arguments(id.pid).unwrap_or_default(), &wanted);
+        let is_agent = |id: &ProcessId| arguments_match(&procfs::read_arguments(id.pid), &wanted);
         let Some(id) = ProcessTable::read()?.agent_and_keeper(&folder.id()?).into_iter().find(is_agent)
         else {
             return Ok(None);
@@ -123,14 +120,13 @@ fn for_node(argument: &OsStr, folder: &LocalNodeFolder) -> OsString {
 ///
 /// Compares from the end, up to the length of the shorter list: an interpreter adds arguments in front, and a launcher
 /// such as `ip netns exec` drops its own. The last argument identifies the node.
-fn arguments_match(arguments: &[Vec<u8>], wanted: &[OsString]) -> bool {
-    let given = wanted.iter().map(|argument| argument.as_bytes());
-    let mut pairs = arguments.iter().map(Vec::as_slice).rev().zip(given.rev()).peekable();
+fn arguments_match(arguments: &[OsString], wanted: &[OsString]) -> bool {
+    let mut pairs = arguments.iter().rev().zip(wanted.iter().rev()).peekable();
     pairs.peek().is_some() && pairs.all(|(has, given)| has == given)
 }
 
 fn make_record(id: ProcessId) -> io::Result<PidRecord> {
-    Ok(PidRecord { pid: id.pid, started: id.started, boot: process_table::boot_id()? })
+    Ok(PidRecord { pid: id.pid, started: id.started, boot: procfs::read_boot_id()? })
 }
 
 fn record(child: &Child, folder: &LocalNodeFolder) -> io::Result<ProcessId> {

@@ -12,22 +12,12 @@ const DEPTH: usize = 8;
 
 /// Removes the node's cgroups from all mounted hierarchies. The node's processes must have ended.
 pub(super) fn remove_for_node(folder_id: &str) -> io::Result<()> {
-    for mount in mounts(&fs::read_to_string("/proc/self/mountinfo")?) {
-        remove_below(&mount, folder_id, DEPTH)?;
+    for mount in tidegate_os::procfs::list_mounts()? {
+        if matches!(mount.kind.as_str(), "cgroup" | "cgroup2") {
+            remove_below(&mount.point, folder_id, DEPTH)?;
+        }
     }
     Ok(())
-}
-
-/// Returns the mount points of the cgroup hierarchies in `mountinfo`, whose lines look like
-/// `36 35 0:30 /root /mount/point options - type ...`.
-fn mounts(mountinfo: &str) -> Vec<PathBuf> {
-    let point = |line: &str| {
-        let (mount, file_system) = line.split_once(" - ")?;
-        let is_cgroup = file_system.starts_with("cgroup ") || file_system.starts_with("cgroup2 ");
-        let point = mount.split(' ').nth(4).filter(|_| is_cgroup)?;
-        Some(PathBuf::from(point.replace("\\040", " ").replace("\\011", "\t").replace("\\134", "\\")))
-    };
-    mountinfo.lines().filter_map(point).collect()
 }
 
 fn remove_below(folder: &Path, folder_id: &str, depth: usize) -> io::Result<()> {
@@ -77,15 +67,6 @@ fn list_subfolders(folder: &Path) -> io::Result<Vec<PathBuf>> {
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn cgroup_mount_points_are_found() {
-        let mountinfo = "31 23 0:28 / /sys/fs/cgroup rw - tmpfs tmpfs rw\n\
-            33 31 0:30 /x /sys/fs/cgroup/memory rw shared:1 - cgroup cgroup rw,memory\n\
-            34 31 0:31 / /sys/fs/cgroup/uni\\040fied rw - cgroup2 cgroup2 rw\n";
-        let wanted = ["/sys/fs/cgroup/memory", "/sys/fs/cgroup/uni fied"].map(PathBuf::from);
-        assert_eq!(mounts(mountinfo), wanted);
-    }
 
     #[test]
     fn only_the_cgroups_of_the_node_are_removed() {

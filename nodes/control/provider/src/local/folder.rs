@@ -12,6 +12,7 @@ use std::{
 };
 
 use tidegate_os::atomic_file::{self, Durability, PRIVATE};
+use tidegate_os::procfs;
 
 use super::process_table;
 
@@ -86,14 +87,14 @@ impl LocalNodeFolder {
     }
 
     pub(super) fn set_prepared(&self) -> io::Result<()> {
-        self.write("prepared", format!("{} {}\n", self.id()?, process_table::boot_id()?).as_bytes())
+        self.write("prepared", format!("{} {}\n", self.id()?, procfs::read_boot_id()?).as_bytes())
     }
 
     /// Returns `true` if the whole data folder was copied, with this node's folder in it. The processes recorded in the
     /// folder then belong to another server.
     pub(super) fn is_copy(&self) -> io::Result<bool> {
         let id = self.id()?;
-        let boot = process_table::boot_id()?;
+        let boot = procfs::read_boot_id()?;
         let text = fs::read_to_string(self.path.join("prepared")).unwrap_or_default();
         if let Some((made_as, made_in)) = text.trim().split_once(' ')
             && made_as != id

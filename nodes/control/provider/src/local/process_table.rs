@@ -2,11 +2,11 @@
 
 use std::{
     collections::{BTreeMap, BTreeSet},
-    fs, io,
+    io,
 };
 
 use rustix::process::{Pid, PidfdFlags, Signal, pidfd_open, pidfd_send_signal};
-use tidegate_os::env_vars;
+use tidegate_os::{env_vars, procfs};
 
 /// Identifies a process even if its pid is reused later.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -44,10 +44,8 @@ impl ProcessTable {
     /// Reads `/proc`. Skips ended processes, and those of other users, which cannot be read.
     pub(super) fn read() -> io::Result<ProcessTable> {
         let mut processes = BTreeMap::new();
-        for entry in fs::read_dir("/proc")? {
-            let name = entry?.file_name();
-            let pid = name.to_str().and_then(|name| name.parse().ok());
-            if let Some(process) = pid.and_then(read_process).filter(|process| !process.stat.ended) {
+        for pid in procfs::list_pids()? {
+            if let Some(process) = read_process(pid).filter(|process| !process.stat.ended) {
                 processes.insert(process.stat.id.pid, process);
             }
         }
@@ -118,46 +116,31 @@ fn is_not_us(id: &ProcessId) -> bool {
 
 /// Reads `/proc/PID/stat`. Returns `None` if there is no such process.
 pub(super) fn stat(pid: i32) -> Option<ProcessStat> {
-    parse_stat(&fs::read_to_string(format!("/proc/{pid}/stat")).ok()?)
-}
-
-pub(super) fn boot_id() -> io::Result<String> {
-    Ok(fs::read_to_string("/proc/sys/kernel/random/boot_id")?.trim().to_owned())
-}
-
-/// Returns the command line of the process `pid`, or `None` if it cannot be read.
-pub(super) fn arguments(pid: i32) -> Option<Vec<Vec<u8>>> {
-    let line = fs::read(format!("/proc/{pid}/cmdline")).ok()?;
-    let line = line.strip_suffix(b"\0").unwrap_or(&line);
-    Some(line.split(|byte| *byte == 0).map(<[u8]>::to_vec).collect())
+    let stat = procfs::read_stat(pid)?;
+    Some(ProcessStat {
+        id: ProcessId { pid, started: stat.starttime },
+        parent: stat.ppid,
+        session: stat.session,
+        ended: procfs::has_ended(&stat),
+    })
 }
 
 /// Returns the id of the node's folder if the process `pid` is an agent or keeper.
 pub(super) fn node_of(pid: i32) -> Option<String> {
-    variable(&environment(pid), env_vars::TIDEGATE_NODE_MARK)
-}
-
-/// Reads the environment of the process `pid`. The result is empty if the process belongs to another user, in which
-/// case it cannot belong to one of this provider's nodes.
-fn environment(pid: i32) -> Vec<u8> {
-    fs::read(format!("/proc/{pid}/environ")).unwrap_or_default()
-}
-
-fn variable(environment: &[u8], name: &str) -> Option<String> {
-    let of = |variable: &[u8]| Some(variable.strip_prefix(name.as_bytes())?.strip_prefix(b"=")?.to_vec());
-    String::from_utf8(environment.split(|byte| *byte == 0).find_map(of)?).ok()
+    procfs::environment_variable(pid, env_vars::TIDEGATE_NODE_MARK)
 }
 
 fn read_process(pid: i32) -> Option<ProcessInfo> {
     let stat = stat(pid)?;
-    let environment = environment(pid);
-    let variable = |name: &str| variable(&environment, name);
+    // The environment of another user's process cannot be read, but such a process is none of this provider's.
+    let environment = procfs::read_environment(pid).unwrap_or_default();
+    let variable = |name: &str| procfs::find_variable(&environment, name);
     Some(ProcessInfo {
         stat,
-        node: variable(env_vars::TIDEGATE_NODE_MARK),
+        node: variable(env_vars::TIDEGATE_NODE_MARK).map(str::to_owned),
         run_of: variable(env_vars::TIDEGATE_RUN_MARK)
             .and_then(|marker| Some(marker.split_once(':')?.0.to_owned())),
-        groups: fs::read_to_string(format!("/proc/{pid}/cgroup")).unwrap_or_default(),
+        groups: procfs::read_text(pid, "cgroup").unwrap_or_default(),
     })
 }
 
@@ -171,30 +154,24 @@ pub(super) fn is_group_of(name: &str, folder_id: &str) -> bool {
     name.starts_with("tidegate-") && name.strip_suffix(folder_id).is_some_and(|name| name.ends_with('-'))
 }
 
-fn parse_stat(stat: &str) -> Option<ProcessStat> {
-    // The command's name in parentheses may itself contain parentheses and spaces.
-    let (pid, rest) = stat.split_once(" (")?;
-    let (_, rest) = rest.rsplit_once(") ")?;
-    let fields: Vec<&str> = rest.split_ascii_whitespace().collect();
-    Some(ProcessStat {
-        id: ProcessId { pid: pid.parse().ok()?, started: fields.get(19)?.parse().ok()? },
-        parent: fields.get(1)?.parse().ok()?,
-        session: fields.get(3)?.parse().ok()?,
-        ended: matches!(*fields.first()?, "Z" | "X"),
-    })
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
 
     #[test]
-    fn a_command_name_with_parentheses_is_parsed_correctly() {
-        let stat = parse_stat("5 (a) Z 1 ) S 7 8 9 0 -1 0 0 0 0 0 0 0 0 0 20 0 1 0 250 0").unwrap();
-        assert_eq!(
-            (stat.id.pid, stat.parent, stat.session, stat.id.started, stat.ended),
-            (5, 7, 9, 250, false)
-        );
+    fn a_process_whose_name_is_not_utf_8_is_listed() {
+        use std::io::Read;
+        use std::process::{Command, Stdio};
+
+        let mut command = Command::new("/bin/sh");
+        command.args(["-c", "printf обучение_модели > /proc/$$/comm; echo; read -r line"]);
+        command.env(env_vars::TIDEGATE_RUN_MARK, "cut-name:1").stdin(Stdio::piped()).stdout(Stdio::piped());
+        let mut child = command.spawn().unwrap();
+        child.stdout.as_mut().unwrap().read_exact(&mut [0]).unwrap();
+
+        let found = ProcessTable::read().unwrap().find_node_processes("cut-name");
+        assert!(found.iter().any(|id| id.pid == child.id().cast_signed()), "{found:?}");
+        child.wait().unwrap();
     }
 
     #[test]

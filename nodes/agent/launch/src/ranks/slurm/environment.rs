@@ -1,6 +1,6 @@
 //! Moves variables and paths from `srun` to a task. Slurm copies them, but here each instance has its own folders, GPUs and tokens.
 
-use std::{collections::BTreeMap, fs, io, path::Path};
+use std::{collections::BTreeMap, io, path::Path};
 
 use rustix::{
     fs::Mode,
@@ -52,15 +52,16 @@ impl ScriptStart {
     pub(super) fn read(job: &SlurmAllocation) -> io::Result<Self> {
         // Read the variables from the launcher's process. They may contain secrets, so they are never written to a
         // file.
-        let text = fs::read(format!("/proc/{}/environ", job.launcher))?;
-        let text = String::from_utf8_lossy(&text);
-        let all = text.split('\0').filter_map(|entry| entry.split_once('='));
+        let all = tidegate_os::procfs::read_environment(job.launcher.cast_signed())?;
+        let all = all.iter().map(|(name, value)| (name.to_string_lossy(), value.to_string_lossy()));
         // Drop the variables that number instances, which programs would prefer to Slurm's task numbers.
         let kept = all
-            .filter(|(name, _)| ![RANK, LOCAL_RANK, NODE_RANK, WORLD_SIZE, LOCAL_WORLD_SIZE].contains(name))
-            .filter(|(name, _)| !submitter::VARIABLES.contains(name));
+            .filter(|(name, _)| {
+                ![RANK, LOCAL_RANK, NODE_RANK, WORLD_SIZE, LOCAL_WORLD_SIZE].contains(&&**name)
+            })
+            .filter(|(name, _)| !submitter::VARIABLES.contains(&&**name));
         let variables = kept
-            .map(|(name, value)| (name.to_owned(), value.to_owned()))
+            .map(|(name, value)| (name.into_owned(), value.into_owned()))
             .chain(job.variables.clone())
             .collect();
         Ok(Self { variables, paths: job.paths.clone(), address: job.plan.own_address().to_owned() })

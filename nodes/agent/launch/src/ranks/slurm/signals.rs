@@ -2,7 +2,7 @@
 
 use std::io;
 
-use tidegate_keeper::procfs::{add_descendants, list_processes, read_text};
+use tidegate_os::procfs::{add_descendants, list_processes, read_text};
 
 use super::{SlurmAllocation, SlurmError, time_limit::send_signal};
 use crate::ranks::RankEnd;

@@ -1,14 +1,9 @@
 //! Detects whether a person types in a run's terminals, or its processes compute.
 
-use std::{
-    collections::BTreeMap,
-    fs, io,
-    os::unix::fs::MetadataExt,
-    path::{Path, PathBuf},
-    time::Duration,
-};
+use std::{collections::BTreeMap, ffi::OsString, fs, io, os::unix::fs::MetadataExt, time::Duration};
 
 use tidegate_os::env_vars::{TIDEGATE_CHECKPOINT_DIR, TIDEGATE_FENCE};
+use tidegate_os::procfs;
 
 /// The share of one CPU from which a run counts as computing. An open JupyterLab tab causes about 1%.
 const BUSY_PERCENT: u128 = 5;
@@ -16,7 +11,7 @@ const BUSY_PERCENT: u128 = 5;
 /// The previous readings of a run's processes.
 #[derive(Default)]
 pub(super) struct ProcessActivity {
-    cpu_ticks: BTreeMap<PathBuf, u64>,
+    cpu_us: BTreeMap<i32, u64>,
     /// The latest time at which a terminal had input or output, in seconds since 1970.
     terminal_used: i64,
 }
@@ -26,43 +21,36 @@ impl ProcessActivity {
     pub(super) fn check_use(&mut self, interval: Duration) -> io::Result<bool> {
         // A shell that a user opens is no descendant of this process, but has the variables of the attempt.
         let marks = [TIDEGATE_FENCE, TIDEGATE_CHECKPOINT_DIR]
-            .map(|name| format!("{name}={}", std::env::var(name).unwrap_or_default()));
+            .map(|name| (OsString::from(name), std::env::var_os(name).unwrap_or_default()));
+        // In a container, `/proc` may number processes differently than `getpid` does.
         let own = fs::read_link("/proc/self")?;
-        let earlier = std::mem::take(self);
-        let mut ticks = 0;
-        for entry in fs::read_dir("/proc")?.flatten() {
-            let (name, process) = (entry.file_name(), entry.path());
-            if !name.as_encoded_bytes().iter().all(u8::is_ascii_digit) || own.as_os_str() == name {
-                continue;
-            }
+        let is_of_run = |pid: &i32| {
             // A process that cannot be read has ended, or belongs to another user.
-            let variables = fs::read(process.join("environ")).unwrap_or_default();
-            if !marks
-                .iter()
-                .all(|mark| variables.split(|byte| *byte == 0).any(|pair| pair == mark.as_bytes()))
-            {
-                continue;
-            }
-            let total = parse_cpu_ticks(&fs::read_to_string(process.join("stat")).unwrap_or_default());
-            ticks += total.saturating_sub(earlier.cpu_ticks.get(&process).copied().unwrap_or(0));
-            self.terminal_used = self.terminal_used.max(read_terminal_time(&process).unwrap_or(0));
-            self.cpu_ticks.insert(process, total);
+            let variables = procfs::read_environment(*pid).unwrap_or_default();
+            marks.iter().all(|mark| variables.contains(mark)) && own.as_os_str() != pid.to_string().as_str()
+        };
+        let pids: Vec<i32> = procfs::list_pids()?.into_iter().filter(is_of_run).collect();
+        Ok(self.check_processes(&pids, interval))
+    }
+
+    fn check_processes(&mut self, pids: &[i32], interval: Duration) -> bool {
+        let earlier = std::mem::take(self);
+        let mut used_us = 0;
+        for &pid in pids {
+            let total = procfs::read_cpu_us(pid).unwrap_or(0);
+            used_us += total.saturating_sub(earlier.cpu_us.get(&pid).copied().unwrap_or(0));
+            self.cpu_us.insert(pid, total);
+            self.terminal_used = self.terminal_used.max(read_terminal_time(pid).unwrap_or(0));
         }
-        let cpu_millis = u128::from(ticks * 1000 / rustix::param::clock_ticks_per_second());
-        Ok(self.terminal_used > earlier.terminal_used
-            || cpu_millis * 100 >= interval.as_millis() * BUSY_PERCENT)
+
+        self.terminal_used > earlier.terminal_used
+            || u128::from(used_us) * 100 >= interval.as_micros() * BUSY_PERCENT
     }
 }
 
-/// Returns the CPU time of a process and of its ended children, from the text of `/proc/PID/stat`.
-fn parse_cpu_ticks(stat: &str) -> u64 {
-    let fields = stat.rsplit(')').next().unwrap_or_default().split_whitespace();
-    fields.skip(11).take(4).filter_map(|field| field.parse::<u64>().ok()).sum()
-}
-
 /// Returns when the terminal of a process was last used, as `w` determines it.
-fn read_terminal_time(process: &Path) -> Option<i64> {
-    let input = process.join("fd/0");
+fn read_terminal_time(pid: i32) -> Option<i64> {
+    let input = format!("/proc/{pid}/fd/0");
     fs::read_link(&input).ok().filter(|target| target.starts_with("/dev/pts"))?;
     fs::metadata(input).ok().map(|terminal| terminal.atime().max(terminal.mtime()))
 }
@@ -72,8 +60,24 @@ mod tests {
     use super::*;
 
     #[test]
-    fn cpu_time_includes_children_whatever_the_process_is_called() {
-        assert_eq!(parse_cpu_ticks("7 (a) 1 (b) S 1 7 7 0 -1 4194304 90 0 0 0 1000 200 30 4 20 0 1 0"), 1234);
-        assert_eq!(parse_cpu_ticks(""), 0);
+    fn a_process_whose_name_is_cut_within_a_character_counts_as_computing() {
+        use std::io::Read;
+        use std::process::{Command, Stdio};
+
+        // The shell computes until the kernel has counted two ticks for it, and then waits.
+        let script = r#"printf обучение_модели > /proc/$$/comm
+            until read -r line < /proc/$$/stat; set -- $line; [ $((${14} + ${15})) -gt 1 ]; do :; done
+            echo; read -r line"#;
+        let mut command = Command::new("/bin/sh");
+        let mut child =
+            command.args(["-c", script]).stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().unwrap();
+        child.stdout.as_mut().unwrap().read_exact(&mut [0]).unwrap();
+        let pid = child.id().cast_signed();
+        assert!(fs::read_to_string(format!("/proc/{pid}/stat")).is_err(), "the name is not UTF-8");
+
+        let mut activity = ProcessActivity::default();
+        assert!(activity.check_processes(&[pid], Duration::from_millis(100)));
+        assert!(!activity.check_processes(&[pid], Duration::from_secs(60)));
+        child.wait().unwrap();
     }
 }
