@@ -190,7 +190,7 @@ class Training(unittest.TestCase):
     def test_spreadsheet_exports_parse_like_a_clean_csv(self) -> None:
         for content in [
             CLEAN.replace(",", "\t").encode("utf-16"),
-            CLEAN.replace(",", ";").replace(".", ",").encode("cp1252"),
+            CLEAN.replace(",", ";").replace(".", ","),
             CLEAN.replace(",", ", ").encode("utf-8-sig"),
             CLEAN.replace("\n", "\r"),
             f"sep=,\n{CLEAN},,\n",
@@ -220,6 +220,13 @@ class Training(unittest.TestCase):
             model = task.new_model()
             learnt, _ = model.prepare(task.rows, task.truth(task.rows))
             self.assertEqual(model.encode({"x": [DAYS[1].strftime(form)], "other": [1]}).tolist(), [learnt[1].tolist()])
+
+    def test_another_encoding_is_refused_until_it_is_named(self) -> None:
+        for encoding in ["windows-1252", "UTF-16LE"]:
+            with self.assertRaisesRegex(TableError, "line 1 is not utf-8 text.*`--encoding`"):
+                make_task(CLEAN.encode(encoding))
+            task = make_task(CLEAN.encode(encoding), featurization={"encoding": encoding})
+            pandas.testing.assert_frame_equal(task.rows, make_task(CLEAN).rows)
 
     def test_ambiguous_dates_require_an_explicit_date_order(self) -> None:
         text = with_column(DAYS[:12].strftime("%d/%m/%Y"))

@@ -139,7 +139,12 @@ fn errors_of_sweep_and_automl_suggest_a_fix() -> Result<()> {
         ("sweep --dry-run -- sh train.sh {0..1..0.3}", 0, "4 numbers from 0.0 to 0.9"),
         ("sweep --dry-run -- sh train.sh {1,2} {p=0.1}", 0, "{p=0.1} stays as it is"),
         ("automl --target price --ignore sice rows.csv", 2, "for --ignore"),
-        ("automl --target größe --date-order dmy --dry-run latin.csv", 0, "`größe` has amounts"),
+        ("automl --target größe --dry-run latin.csv", 2, "line 1 is not UTF-8 text"),
+        (
+            "automl --target größe --date-order dmy --encoding cp1252 --dry-run latin.csv",
+            0,
+            "`größe` has amounts",
+        ),
         ("automl --target y empty.csv", 2, "has no rows"),
         (
             "automl --target price --max-time 6s --set resources.instance_type=Standard_D2s_v5 --dry-run rows.csv",

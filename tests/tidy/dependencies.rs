@@ -314,6 +314,7 @@ fn the_keeper_has_no_async_runtime() {
     let ours = ["tidegate-keeper", "tidegate-frame", "tidegate-os"];
     let blocking = [
         "crc32fast",
+        "encoding_rs",
         "libc",
         "memchr",
         "nix",

@@ -24,7 +24,8 @@ pub use reactions::{Reaction, reactions};
 pub use rows::{RowCounts, RowRule};
 pub use spot::{SpotTraces, read_spot};
 pub use trace::{
-    ColumnNames, DateOrder, SwfRules, TraceError, TraceFormat, TraceOptions, read, read_swf_rows,
+    ColumnNames, DateOrder, SwfRules, TraceEncoding, TraceError, TraceFormat, TraceOptions, read,
+    read_swf_rows,
 };
 
 /// Jobs in the order of their submission.

@@ -21,7 +21,9 @@ use tidegate_planner::scenario::{
 use tidegate_planner::study::{Case, Jobs, SimulatedBy, StudyWorkload};
 use tidegate_planner::workload::cutting::CutTo;
 use tidegate_planner::workload::generate::{DrawnUser, JobSize, RunTimes};
-use tidegate_planner::workload::{ColumnNames, DateOrder, Generator, TraceFormat, TraceOptions, Workload};
+use tidegate_planner::workload::{
+    ColumnNames, DateOrder, Generator, TraceEncoding, TraceFormat, TraceOptions, Workload,
+};
 use tidegate_scheduler::resources::{Resources, Tier};
 use tidegate_scheduler::time::{Millis, WallMicros};
 use tidegate_spec::{
@@ -167,13 +169,15 @@ impl TraceCache<'_> {
             PlanWorkload::Drawn { generator: drawn, load } => {
                 Ok(Jobs { source: StudyWorkload::Drawn(Arc::new(generator(drawn))), load: *load })
             }
-            PlanWorkload::Trace { path, format, dates, node_gpus, columns, load } => {
+            PlanWorkload::Trace { path, format, encoding, dates, node_gpus, columns, load } => {
                 let format = format.as_deref().map(str::parse::<TraceFormat>).transpose();
+                let encoding = encoding.as_deref().map(str::parse::<TraceEncoding>).transpose();
                 let dates = dates.as_deref().map(str::parse::<DateOrder>).transpose();
                 let columns = ColumnNames::of(columns.iter().map(String::as_str));
                 let defaults = TraceOptions::default();
                 let options = TraceOptions {
                     format: format.map_err(|error| spec.error("workload.format", error.to_string()))?,
+                    encoding: encoding.map_err(|error| spec.error("workload.encoding", error.to_string()))?,
                     dates: dates.map_err(|error| spec.error("workload.dates", error.to_string()))?,
                     columns: columns.map_err(|error| spec.error("workload.columns", error.to_string()))?,
                     node_gpus: node_gpus.unwrap_or(defaults.node_gpus),

@@ -4,6 +4,7 @@
 //!
 //! - Files: `atomic_file` replaces files atomically, `closed_folders` deletes folders without crossing mounts, and
 //!   `large_files` and `parallel` speed up work on large files. `permissions` and `reserved_file` keep secrets private.
+//!   `text` turns their bytes into text.
 //! - Processes: `command` runs a program with a timeout, `search_path` finds other programs, `program` finds this
 //!   program's own file, `procfs` reads `/proc`, and `restarts` computes the back-off before a restart.
 //! - Users: `unix_user` looks up Unix accounts, and runs commands and accesses files with their rights. `sandbox`
@@ -33,6 +34,7 @@ pub mod restarts;
 #[cfg(target_os = "linux")]
 pub mod sandbox;
 pub mod search_path;
+pub mod text;
 #[cfg(target_os = "linux")]
 pub mod unix_user;
 

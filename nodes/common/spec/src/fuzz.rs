@@ -13,12 +13,12 @@ use crate::reader::load::decode_source;
 
 /// Reads arbitrary bytes as YAML, as the name of an image, and as JSON. Fuzzing checks only that this returns.
 pub fn fuzz_read(bytes: &[u8]) {
-    if let Ok(source) = decode_source("fuzz.yml", bytes.to_vec())
+    if let Ok(source) = decode_source("fuzz.yml", bytes)
         && let Ok(document) = document::read(&source, Path::new("/nonexistent"))
     {
         drop((rest_body(&document), document.findings()));
     }
-    drop(decode_source("fuzz.yml", bytes.to_vec()).map(|source| crate::policy::read_policy(&source)));
+    drop(decode_source("fuzz.yml", bytes).map(|source| crate::policy::read_policy(&source)));
     drop(crate::SlurmPolicy::from_texts(&[("slurm.conf", &*String::from_utf8_lossy(bytes))]));
     drop(crate::example_request(&|name| (name == "MLmodel").then(|| String::from_utf8_lossy(bytes).into())));
     drop(crate::select_table_files(bytes.to_vec(), &["a.csv", "b/ü.csv"]));

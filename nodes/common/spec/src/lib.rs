@@ -114,7 +114,7 @@ pub use reader::document::{
     Document, FileKind, detect_file_kind, parse_keys, read_file, read_keys, read_str,
 };
 pub use reader::kind::suggest_kind_key;
-pub use reader::load::{FILE_LIMIT, record_reads};
+pub use reader::load::{FILE_LIMIT, read_small_file, record_reads};
 pub use schedule::{ScheduleAction, ScheduleFacts, ScheduleFile, ScheduledRun, Trigger};
 pub use serving::{
     CollectorSpec, DeploymentSpec, EXAMPLE_FILE_BYTES, EXAMPLE_FILES, EndpointSpec, ModelPlace, ProbeSpec,

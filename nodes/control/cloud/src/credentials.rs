@@ -53,7 +53,7 @@ pub(crate) fn read_small(path: &Path) -> CloudResult<String> {
     if fs::metadata(path).map_err(unreadable)?.len() > MAX_BYTES {
         return Err(refused(format!("{} has more than {MAX_BYTES} bytes", path.display())));
     }
-    fs::read_to_string(path).map_err(unreadable)
+    fs::File::open(path).and_then(tidegate_os::text::read).map_err(unreadable)
 }
 
 pub(crate) fn from_file(path: &Path) -> CloudResult<Value> {

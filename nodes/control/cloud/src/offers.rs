@@ -86,7 +86,7 @@ pub(crate) fn load_prices(sizes: &mut [SizeOffer], path: &Path) -> CloudResult<(
         offer.size.hourly_price_micros = 0;
         offer.low_priority_price = 0;
     }
-    for (number, line) in (1..).zip(file.trim_start_matches('\u{feff}').lines()) {
+    for (number, line) in (1..).zip(file.lines()) {
         let wrong = |what: String| refused(format!("{}:{number}: {what}", path.display()));
         let cells: Vec<&str> = line.split(',').map(|cell| cell.trim().trim_matches('"')).collect();
         if cells.concat().is_empty()

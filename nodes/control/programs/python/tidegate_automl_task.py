@@ -26,6 +26,7 @@ def create_training_reader(settings: dict[str, Any]) -> TableReader:
     featurization = settings.get("featurization") or {}
     forecasting = settings.get("forecasting") or {}
     reader = TableReader(Purpose.TRAINING, date_order=featurization.get("date_order"))
+    reader.encoding = featurization.get("encoding")
     named = [settings.get(key) for key in ("target_column_name", "weight_column_name", "cv_split_column_names")]
     named += [
         forecasting.get(key) for key in ("time_column_name", "time_series_id_column_names", "features_unknown_at_forecast_time")

@@ -13,6 +13,7 @@ from typing import Any
 from tidegate_columns import EXACT_FLOATS, Cells, TableError, without_zone
 from tidegate_http import AMLRequest, AMLResponse
 from tidegate_script import ScriptError, describe
+from tidegate_table_files import EncodingError
 from tidegate_tables import Purpose, TableReader, find_reader
 
 FORMS = ["input_data", "dataframe_split", "dataframe_records", "inputs", "instances"]
@@ -129,9 +130,13 @@ class MlflowModel:
 
     def read_csv(self, request: AMLRequest) -> Any:
         reader = TableReader(Purpose.REQUEST, self.types)
-        table = reader.typed(
-            reader.read_text(request.data, {"encoding": request.headers.get_content_charset()}, reader.notes.append)
-        )
+        try:
+            cells = reader.read_text(request.data, {"encoding": request.headers.get_content_charset()}, reader.notes.append)
+        except EncodingError as error:
+            raise TableError(
+                f"{error}; send UTF-8, or name the encoding, as in `Content-Type: text/csv; charset=windows-1252`"
+            ) from None
+        table = reader.typed(cells)
         for note in reader.notes:
             if note not in self.notes and len(self.notes) < LOGGED_NOTES:
                 self.notes.append(note)

@@ -1,4 +1,4 @@
-"""Finds the table in a file: its encoding, its delimiter, its header, and the lines that are not one row each."""
+"""Finds the table in a file: its text, its delimiter, its header, and the lines that are not one row each."""
 
 from __future__ import annotations
 
@@ -18,9 +18,22 @@ from tidegate_columns import TableError, is_gap, whole_numbers
 
 # Of two that fit equally well, the first is taken: a file has semicolons because its numbers have commas.
 DELIMITERS = (";", "\t", "|", ",")
-# Azure's names of encodings, where Python has another one or the file may begin with a byte order mark.
-ENCODINGS = {"utf8bom": "utf-8", "ascii": "utf-8", "iso88591": "latin-1", "windows1252": "cp1252"}
-BOMS = {codecs.BOM_UTF32_LE: "utf-32", codecs.BOM_UTF32_BE: "utf-32", codecs.BOM_UTF16_LE: "utf-16", codecs.BOM_UTF16_BE: "utf-16"}
+# The names of encodings in Azure and on the web, where Python has another one.
+ENCODINGS = {
+    "utf8bom": "utf-8",
+    "ascii": "utf-8",
+    "iso88591": "latin-1",
+    "windows1252": "windows-1252",
+    "windows874": "cp874",
+    "xmaccyrillic": "mac-cyrillic",
+}
+BOMS = {
+    codecs.BOM_UTF8: "utf-8-sig",
+    codecs.BOM_UTF32_LE: "utf-32",
+    codecs.BOM_UTF32_BE: "utf-32",
+    codecs.BOM_UTF16_LE: "utf-16",
+    codecs.BOM_UTF16_BE: "utf-16",
+}
 # So many lines decide the layout.
 HEAD_LINES = 50
 LINE = re.compile(rb"[^\r\n]+(?:\r\n?|\n)?|\r\n?|\n")
@@ -31,23 +44,25 @@ TIME_NAME = re.compile(r".*_at|.*_time|timestamp.*|modified|date|datetime", re.I
 Note = Callable[[str], None]
 
 
-def as_utf8(data: bytes, encoding: str | None, note: Note) -> bytes:
+class EncodingError(TableError):
+    """The bytes of a table are invalid in its encoding."""
+
+
+def as_utf8(data: bytes, encoding: str | None) -> bytes:
+    """A byte order mark goes before `encoding`, which is UTF-8 by default. Nothing is guessed, and no byte is replaced."""
     if data.startswith((b"PK\x03\x04", b"\xd0\xcf\x11\xe0")):
         raise TableError("it is a workbook or an archive, not text; save it as CSV, or as a file that ends with .xlsx")
-    encoding = encoding or next((name for bom, name in BOMS.items() if data.startswith(bom)), None)
-    if not encoding and 0 in data[:2]:
-        encoding = "utf-16-le" if data[0] else "utf-16-be"
-    if not encoding and data.isascii():
-        return data
+    encoding = next((name for bom, name in BOMS.items() if data.startswith(bom)), encoding or "utf-8")
+    encoding = ENCODINGS.get(encoding.lower().replace("-", ""), encoding)
     try:
-        text = data.decode(ENCODINGS.get(encoding.lower().replace("-", ""), encoding) if encoding else "utf-8")
-    except UnicodeError:
-        if encoding:
-            raise
-        text = data.decode("cp1252")
-        word = next(word for word in re.finditer(r'[^ \t\r\n,;|"]{1,30}', text) if not word[0].isascii())[0]
-        note(f"it is not UTF-8, and is read as Windows-1252; if {word!r} is wrong, save it as UTF-8")
-    return text.lstrip("\ufeff").encode()
+        text = data.decode(encoding)
+    except UnicodeDecodeError as error:
+        line = data[: error.start].decode(encoding, "ignore").count("\n") + 1
+        raise EncodingError(f"line {line} is not {encoding} text") from None
+    # UTF-16 without a mark would pass for UTF-8 in which every other character is NUL.
+    if "\0" in text[:2]:
+        raise EncodingError(f"line 1 is not {encoding} text")
+    return text.encode()
 
 
 class Layout:

@@ -31,7 +31,7 @@ from tidegate_columns import (
     looks_like_date,
     trimmed,
 )
-from tidegate_table_files import HEAD_LINES, Layout, Note, as_utf8, read_json_lines, read_parquet, sheet_as_csv
+from tidegate_table_files import HEAD_LINES, EncodingError, Layout, Note, as_utf8, read_json_lines, read_parquet, sheet_as_csv
 
 READERS = {".csv": "read_delimited", ".tsv": "read_delimited", ".parquet": "read_parquet", ".jsonl": "read_json_lines"}
 # In a directory, such files are more often notes beside the table.
@@ -78,6 +78,8 @@ class TableReader:
         self.purpose = purpose
         self.types = dict(types or {})
         self.date_order = date_order
+        # The encoding of files for which no MLTable names one.
+        self.encoding: str | None = None
         self.is_like_mlflow = purpose in (Purpose.MODEL, Purpose.REQUEST) and set(RAW_TYPES).isdisjoint(self.types.values())
         # Columns that the job or the model names. They show where the header is, and keep their spaces.
         self.names = set(self.types)
@@ -108,10 +110,13 @@ class TableReader:
                 return self.read_text(sheet_as_csv(file, note), dict(options, delimiter=",", encoding="utf8"), note)
             data = _read_content(file)
             if reader == "read_json_lines":
-                return read_json_lines(as_utf8(data, options.get("encoding"), note), note)
+                return read_json_lines(as_utf8(data, options.get("encoding") or self.encoding), note)
             return self.read_text(data, options, note)
-        except UnicodeError as error:
-            raise TableError(f"{file.name}: {error}; save it as UTF-8, or name its `encoding` in an MLTable file") from None
+        except EncodingError as error:
+            where = "with `--encoding` or `featurization.encoding`" if self.purpose is Purpose.TRAINING else "in an MLTable file"
+            raise TableError(
+                f"{file.name}: {error}; save it as UTF-8, or name its encoding, such as windows-1252, {where}"
+            ) from None
         except (ValueError, OSError, LookupError, EOFError, csv.Error, zlib.error) as error:
             raise TableError(f"{file.name} cannot be read as a table: {str(error).strip()}") from None
 
@@ -164,7 +169,7 @@ class TableReader:
     def _parse_text(self, data: bytes, options: dict[str, Any], note: Note) -> Any:
         import pandas
 
-        data = as_utf8(data, options.get("encoding"), note)
+        data = as_utf8(data, options.get("encoding") or self.encoding)
         has_header = options.get("header") != "no_header"
         delimiter = str(options.get("delimiter", "")).replace("\\t", "\t")
         keeps_rows = options.get("counts_rows") or self.purpose is Purpose.REQUEST

@@ -332,7 +332,7 @@ pub(crate) fn read<T: DeserializeOwned>(path: &Path) -> Result<(T, PathBuf), Ser
     if length > FILE_MAX_BYTES {
         return Err(ServerError::ConfigTooLarge { path: path.to_owned(), length, most: FILE_MAX_BYTES });
     }
-    let text = fs::read_to_string(path).map_err(unreadable)?;
+    let text = fs::File::open(path).and_then(tidegate_os::text::read).map_err(unreadable)?;
     let config = toml::from_str(&text).map_err(|cause| match find_misplaced_key(&text, &cause) {
         Some(line) => ServerError::ConfigKeyInTable { path: path.to_owned(), line },
         None => ServerError::ConfigSyntax { path: path.to_owned(), cause: Box::new(cause) },

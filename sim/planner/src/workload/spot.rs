@@ -84,7 +84,7 @@ pub(crate) fn is_header(header: &Header) -> bool {
 /// Reads a trace in the form of SkyPilot's `spot-traces` (JSON), or a table with the columns `trace`, `start_s`, `end_s`, and
 /// `available` or `usd_per_h`. Both may be gzipped.
 pub fn read_spot(reader: impl BufRead) -> Result<SpotTraces, TraceError> {
-    let text = text::decode(reader)?;
+    let text = text::decode(reader, None)?;
     if text.begins_as_json() {
         return read_ticks(text.reader());
     }

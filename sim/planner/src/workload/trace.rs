@@ -1,7 +1,7 @@
 //! Reads the jobs of a trace, in any of the forms in which clusters and studies publish them.
 //!
 //! ```text
-//! text      bytes -> text: gzip, UTF-8, UTF-16; refuses what is no text
+//! text      bytes -> text: gzip, encodings; refuses what is no text
 //! lines     text -> lines of limited length
 //! table     lines -> the fields of rows, by column name
 //! values    fields -> numbers, durations, amounts
@@ -48,6 +48,7 @@ pub use dates::{DateOrder, UnknownDateOrder};
 pub use error::TraceError;
 pub use fields::{ColumnNames, UnknownJobField};
 pub use swf::{SwfRules, read_swf_rows};
+pub use text::{TraceEncoding, UnknownEncoding};
 
 pub(crate) use error::RowRefusal;
 pub(crate) use json::JsonText;
@@ -58,6 +59,8 @@ pub(crate) use lines::Lines;
 pub struct TraceOptions {
     /// The format of the trace. If `None`, it is detected from the first rows.
     pub format: Option<TraceFormat>,
+    /// The encoding of a file without a byte order mark. If `None`, it is UTF-8.
+    pub encoding: Option<TraceEncoding>,
     /// The order of day and month in dates such as `03/04/2017`. If `None`, such dates are refused.
     pub dates: Option<DateOrder>,
     pub swf: SwfRules,
@@ -80,6 +83,7 @@ impl Default for TraceOptions {
     fn default() -> TraceOptions {
         TraceOptions {
             format: None,
+            encoding: None,
             dates: None,
             swf: SwfRules::default(),
             node_gpus: 8,
@@ -160,7 +164,7 @@ impl FromStr for TraceFormat {
 
 /// Reads a trace, which may be gzipped. The jobs are returned in the order of their submission.
 pub fn read(reader: impl BufRead, options: &TraceOptions) -> Result<Workload, TraceError> {
-    let text = text::decode(reader)?;
+    let text = text::decode(reader, options.encoding)?;
     let format = options.format;
     let system = systems::SYSTEMS.into_iter().find(|system| Some(system.format) == format);
     let is_json = match format {

@@ -42,7 +42,9 @@ impl SignInCommand {
 
 fn read_settings(file: &Path) -> Result<SignInSettings, CliError> {
     let invalid = |what: String| CliError::Usage(format!("{}: {what}", file.display()));
-    let text = std::fs::read_to_string(file).map_err(|error| invalid(error.to_string()))?;
+    let text = std::fs::File::open(file)
+        .and_then(tidegate_os::text::read)
+        .map_err(|error| invalid(error.to_string()))?;
     let table: SignInTable = toml::from_str(&text).map_err(|error| invalid(error.to_string()))?;
     let mut settings = table
         .sign_in

@@ -2,7 +2,7 @@
 
 use clap::Args;
 use std::path::PathBuf;
-use tidegate_planner::workload::{ColumnNames, DateOrder, TraceFormat, TraceOptions};
+use tidegate_planner::workload::{ColumnNames, DateOrder, TraceEncoding, TraceFormat, TraceOptions};
 
 #[derive(Debug, Args)]
 pub(super) struct TraceArgs {
@@ -13,6 +13,9 @@ pub(super) struct TraceArgs {
     /// Format of the trace: azureml, sacct, pbs, lsf, sge, kubernetes, swf, table or json [default: detected]
     #[arg(long, value_name = "FORMAT", requires = "trace")]
     format: Option<TraceFormat>,
+    /// Encoding of a trace without a byte order mark, such as windows-1252 [default: utf-8]
+    #[arg(long, value_name = "NAME", requires = "trace")]
+    encoding: Option<TraceEncoding>,
     /// Column mapping, such as `submit=when,duration=took:min,gpus=cards`; for a trace without a header, list all columns
     /// in order
     #[arg(long, value_name = "LIST", requires = "trace")]
@@ -29,6 +32,7 @@ impl TraceArgs {
     pub(super) fn options(&self) -> TraceOptions {
         TraceOptions {
             format: self.format,
+            encoding: self.encoding,
             dates: self.dates,
             node_gpus: self.node_gpus,
             columns: self.columns.clone().unwrap_or_default(),

@@ -8,6 +8,7 @@ use crate::error::CliError;
 use crate::global_options::GlobalOptions;
 use crate::output::{OutputFormat, note};
 use clap::Args;
+use encoding_rs::{Encoding, UTF_8};
 use serde_json::{Value, json};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -38,6 +39,9 @@ pub(crate) struct AutoMlArgs {
     /// Order of day, month and year in ambiguous dates, such as 01/02/2024
     #[arg(long, value_name = "ORDER", value_parser = ["dmy", "mdy", "ymd"])]
     date_order: Option<String>,
+    /// Encoding of tables without a byte order mark, such as windows-1252 [default: utf-8]
+    #[arg(long, value_name = "NAME", value_parser = target::parse_encoding)]
+    encoding: Option<&'static Encoding>,
     /// Validation data to rank models on [default: cross-validation]
     #[arg(long, value_name = "DATA")]
     validation: Option<PathBuf>,
@@ -72,7 +76,7 @@ impl AutoMlArgs {
             "validation_data": self.validation.as_deref().map(table),
             "test_data": self.test.as_deref().map(table),
             "forecasting": forecasting,
-            "featurization": {"column_name_and_types": ignored, "date_order": self.date_order},
+            "featurization": {"column_name_and_types": ignored, "date_order": self.date_order, "encoding": self.encoding.map(Encoding::name)},
             "training": {"allowed_training_algorithms": self.learners, "enable_model_explainability": true},
             "limits": {
                 "budget": self.budget.as_secs(),
@@ -90,7 +94,7 @@ impl AutoMlArgs {
             ("--series", &self.series[..]),
             ("--time-column", self.time_column.as_slice()),
         ];
-        let values = target::read_values(&self.data, &self.target, &others)?;
+        let values = target::read_values(&self.data, self.encoding.unwrap_or(UTF_8), &self.target, &others)?;
         if let Some(task) = self.task.as_deref().or(self.time_column.as_ref().map(|_| "forecasting")) {
             return Ok(task);
         }

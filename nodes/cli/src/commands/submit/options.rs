@@ -348,13 +348,15 @@ fn parse_time_limit(text: &str) -> Result<u64, CliError> {
 }
 
 fn read_lines(file: &Path) -> Result<Value, CliError> {
-    let text = std::fs::File::open(file).and_then(|file| std::io::read_to_string(file.take(FILE_LIMIT + 1)));
-    let text = text.with_context(|| format!("--each-line: cannot read {}", file.display()))?;
-    if text.len() as u64 > FILE_LIMIT {
+    let mut bytes = Vec::new();
+    let read = std::fs::File::open(file).and_then(|file| file.take(FILE_LIMIT + 1).read_to_end(&mut bytes));
+    let unreadable = || format!("--each-line: cannot read {}", file.display());
+    if read.with_context(unreadable)? as u64 > FILE_LIMIT {
         let advice = "submit the file with the code, and let each element of `--count N` read its line";
         return Err(CliError::Usage(format!("--each-line: {} is too long; {advice}", file.display())));
     }
-    Ok(text.trim_start_matches('\u{feff}').lines().filter(|line| !line.trim().is_empty()).collect())
+    let text = tidegate_os::text::decode(&bytes).with_context(unreadable)?;
+    Ok(text.lines().filter(|line| !line.trim().is_empty()).collect())
 }
 
 #[cfg(test)]

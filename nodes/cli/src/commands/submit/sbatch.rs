@@ -196,7 +196,7 @@ fn read_script<'a>(
         (Some(line), None) => {
             (ScriptText::from_bytes(format!("#!/bin/sh\n{}\n", line.value).into())?, "wrap")
         }
-        (None, Some(file)) => (ScriptText::read_file(call, Path::new(file))?, file.as_str()),
+        (None, Some(file)) => (ScriptText::read_file(Path::new(file))?, file.as_str()),
         (None, None) => (ScriptText::read_stdin()?, NAME),
     })
 }

@@ -159,7 +159,11 @@ pub(super) fn read_piped(file: Option<&Path>) -> Result<Option<String>, CliError
     if file != Some(Path::new("-")) {
         return Ok(None);
     }
-    String::from_utf8(read_stdin_bytes()?).map(Some).map_err(|_| refuse_stdin("it is not UTF-8"))
+    let bytes = read_stdin_bytes()?;
+    if bytes.len() as u64 > FILE_LIMIT {
+        return Err(refuse_stdin(&format!("it is too large: the limit is {FILE_LIMIT} bytes")));
+    }
+    tidegate_os::text::decode(&bytes).map(Some).map_err(|error| refuse_stdin(&error.to_string()))
 }
 
 pub(super) fn read_stdin_bytes() -> Result<Vec<u8>, CliError> {

@@ -60,8 +60,8 @@ pub enum SpecProblem {
         bytes: Option<u64>,
         limit: u64,
     },
-    #[error("is not UTF-8 text: the byte at offset {offset} is invalid; save the file as UTF-8")]
-    NotUtf8 { offset: usize },
+    #[error("is not {encoding} text; save the file as UTF-8")]
+    NotText { encoding: &'static str },
     /// The text is neither YAML nor JSON.
     #[error("malformed: {what}")]
     Malformed {
@@ -286,7 +286,7 @@ impl Diagnostic for SpecError {
         let code = match &self.0.problem {
             SpecProblem::Unreadable { .. } | SpecProblem::NotAFile { .. } => "spec::unreadable",
             SpecProblem::TooLarge { .. } | SpecProblem::TooComplex { .. } => "spec::too_large",
-            SpecProblem::NotUtf8 { .. }
+            SpecProblem::NotText { .. }
             | SpecProblem::Malformed { .. }
             | SpecProblem::Script { .. }
             | SpecProblem::Empty => "spec::malformed",

@@ -138,7 +138,7 @@ pub(crate) fn convert(source: &Arc<SourceText>) -> Option<Result<Converted, Spec
 }
 
 fn translate(source: &Arc<SourceText>) -> Option<Result<BatchAiTranslation, SpecError>> {
-    let is_json = source.text.trim_start_matches('\u{feff}').trim_start().starts_with('{');
+    let is_json = source.text.trim_start().starts_with('{');
     let node = is_json.then(|| parse_yaml(source))?.ok()?;
     let json = node.to_json();
     let has = |keys: &[&str]| {

@@ -37,7 +37,7 @@ pub enum TableError {
 /// # Errors
 /// When the definition cannot be read, or one of its paths names no file of the folder.
 pub fn select_table_files(definition: Vec<u8>, files: &[&str]) -> Result<BTreeSet<String>, TableError> {
-    let source = decode_source(TABLE_FILE, definition)?;
+    let source = decode_source(TABLE_FILE, &definition)?;
     let keys = Field::root(&parse_yaml(&source)?, &source).object()?;
     let entries = keys.get("paths").and_then(|paths| paths.as_array()).filter(|paths| !paths.is_empty());
     let mut files = files.to_vec();

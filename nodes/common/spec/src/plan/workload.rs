@@ -14,6 +14,7 @@ pub enum PlanWorkload {
         /// The path of the trace, relative to the scenario file.
         path: String,
         format: Option<String>,
+        encoding: Option<String>,
         dates: Option<String>,
         node_gpus: Option<u32>,
         /// The columns of the trace. Each is `FIELD=COLUMN`, or the name of the next column of a table without a
@@ -85,8 +86,10 @@ const ELASTIC: MapSchema = MapSchema {
     known: &["instances", "min_instances", "max_instances", "instance_step", "restart_time"],
     read_only: &[],
 };
-const TRACE: MapSchema =
-    MapSchema { known: &["trace", "format", "dates", "node_gpus", "columns", "load"], read_only: &[] };
+const TRACE: MapSchema = MapSchema {
+    known: &["trace", "format", "encoding", "dates", "node_gpus", "columns", "load"],
+    read_only: &[],
+};
 const DRAWN: MapSchema = MapSchema { known: &["generate", "load"], read_only: &[] };
 const GENERATE: MapSchema = MapSchema {
     known: &["length", "begins", "jobs_per_hour", "run_time", "overestimate", "sizes", "teams", "users"],
@@ -118,6 +121,7 @@ impl PlanWorkload {
         Ok(PlanWorkload::Trace {
             path: fields.required("trace")?.name("the path of a trace")?,
             format: fields.text("format")?,
+            encoding: fields.text("encoding")?,
             dates: fields.text("dates")?,
             node_gpus: fields.read("node_gpus", |field| field.count(1))?,
             columns: fields.read("columns", parse_columns)?.unwrap_or_default(),

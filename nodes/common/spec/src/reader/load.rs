@@ -6,6 +6,8 @@ use std::io::Read;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+use tidegate_os::text::{self, InvalidText};
+
 use crate::diagnostics::error::{ErrorLocation, SpecError, SpecProblem};
 use crate::reader::source::SourceText;
 
@@ -28,8 +30,16 @@ pub fn record_reads<T>(work: impl FnOnce() -> T) -> (T, Vec<PathBuf>) {
     (result, READS.take().unwrap_or_default())
 }
 
-/// Reads a file of at most [`FILE_LIMIT`] bytes. The size is checked before reading.
+/// Reads a text file of at most [`FILE_LIMIT`] bytes.
 pub(crate) fn read_source(path: &Path) -> Result<Arc<SourceText>, SpecError> {
+    decode_source(&path.display().to_string(), &read_small_file(path)?)
+}
+
+/// Reads the bytes of a file. Its size is checked before reading.
+///
+/// # Errors
+/// When the file cannot be read, or has more than [`FILE_LIMIT`] bytes.
+pub fn read_small_file(path: &Path) -> Result<Vec<u8>, SpecError> {
     READS.with_borrow_mut(|reads| {
         if let Some(reads) = reads {
             reads.push(path.to_owned());
@@ -50,40 +60,20 @@ pub(crate) fn read_source(path: &Path) -> Result<Arc<SourceText>, SpecError> {
     // Limit the read too, because the file may grow after the size check.
     let reader = File::open(path).map_err(unreadable)?;
     reader.take(FILE_LIMIT + 1).read_to_end(&mut bytes).map_err(unreadable)?;
-    decode_source(&name, bytes)
+    Ok(bytes)
 }
 
-/// Decodes text of at most [`FILE_LIMIT`] bytes. It is UTF-8, or UTF-16 as some Windows programs write it.
-pub(crate) fn decode_source(name: &str, bytes: Vec<u8>) -> Result<Arc<SourceText>, SpecError> {
-    let refuse = |problem| Err(SpecError::new(problem, ErrorLocation::in_file(name)));
+/// Decodes text of at most [`FILE_LIMIT`] bytes.
+pub(crate) fn decode_source(name: &str, bytes: &[u8]) -> Result<Arc<SourceText>, SpecError> {
+    let file = ErrorLocation::in_file(name);
     if bytes.len() as u64 > FILE_LIMIT {
-        return refuse(SpecProblem::TooLarge { bytes: None, limit: FILE_LIMIT });
+        return Err(SpecError::new(SpecProblem::TooLarge { bytes: None, limit: FILE_LIMIT }, file));
     }
-    if let Some(text) = decode_utf16(&bytes) {
-        return Ok(SourceText::new(name, text));
-    }
-    String::from_utf8(bytes).map(|text| SourceText::new(name, text)).map_err(|error| {
-        let offset = error.utf8_error().valid_up_to();
-        let before = String::from_utf8_lossy(&error.as_bytes()[..offset]);
-        let location = ErrorLocation {
-            line: Some(before.matches('\n').count() + 1),
-            column: Some(before.rsplit('\n').next().unwrap_or_default().chars().count() + 1),
-            ..ErrorLocation::in_file(name)
-        };
-        SpecError::new(SpecProblem::NotUtf8 { offset }, location)
-    })
-}
-
-/// Decodes `bytes` if they are UTF-16. Without a byte order mark, that is detected by a zero byte in the first
-/// character: job files start with an ASCII character and contain no zero bytes.
-fn decode_utf16(bytes: &[u8]) -> Option<String> {
-    let read: fn([u8; 2]) -> u16 = match bytes {
-        [0xff, 0xfe, ..] | [1..=0x7f, 0, ..] => u16::from_le_bytes,
-        [0xfe, 0xff, ..] | [0, 1..=0x7f, ..] => u16::from_be_bytes,
-        _ => return None,
-    };
-    let (pairs, []) = bytes.as_chunks::<2>() else { return None };
-    char::decode_utf16(pairs.iter().copied().map(read)).collect::<Result<_, _>>().ok()
+    let text = text::decode(bytes).map_err(|InvalidText { encoding, line, column }| {
+        let location = ErrorLocation { line: Some(line), column: Some(column), ..file };
+        SpecError::new(SpecProblem::NotText { encoding }, location)
+    })?;
+    Ok(SourceText::new(name, text))
 }
 
 #[cfg(test)]
@@ -108,19 +98,16 @@ mod tests {
         assert_eq!(device.to_string(), "/dev/null: is a device, pipe or socket, not a file");
         let missing = read_source(&folder.path().join("no.yml")).unwrap_err();
         assert!(matches!(missing.problem(), SpecProblem::Unreadable { .. }));
-        let latin = decode_source("latin.yml", b"name: caf\xe9".to_vec()).unwrap_err();
-        assert!(matches!(latin.problem(), SpecProblem::NotUtf8 { offset: 9 }));
+        let latin = decode_source("latin.yml", b"name: caf\xe9").unwrap_err();
+        assert!(matches!(latin.problem(), SpecProblem::NotText { encoding: "UTF-8" }));
         assert!(latin.to_string().starts_with("latin.yml:1:10: "), "{latin}");
     }
 
     #[test]
-    fn utf_16_files_are_decoded() {
-        let text = "name: café\n";
-        let little: Vec<u8> = text.encode_utf16().flat_map(u16::to_le_bytes).collect();
-        let big: Vec<u8> = text.encode_utf16().flat_map(u16::to_be_bytes).collect();
-        let marked = [&[0xff, 0xfe], little.as_slice()].concat();
-        for bytes in [little, big, marked] {
-            assert_eq!(decode_source("job.yml", bytes).unwrap().text.trim_start_matches('\u{feff}'), text);
-        }
+    fn utf_16_needs_its_byte_order_mark() {
+        let bytes: Vec<u8> = "\u{feff}name: café\n".encode_utf16().flat_map(u16::to_le_bytes).collect();
+        assert_eq!(decode_source("job.yml", &bytes).unwrap().text, "name: café\n");
+        let error = decode_source("job.yml", &bytes[2..]).unwrap_err();
+        assert_eq!(error.to_string(), "job.yml:1:2: is not UTF-8 text; save the file as UTF-8");
     }
 }

@@ -120,7 +120,7 @@ fn unreadable_files_give_the_expected_error_messages() {
     assert!(matches!(read_file(&path).unwrap_err().problem(), SpecProblem::Unreadable { .. }));
     assert!(matches!(read_file(folder.path()).unwrap_err().problem(), SpecProblem::NotAFile { .. }));
     std::fs::write(&path, b"command: \xff").unwrap();
-    assert!(matches!(read_file(&path).unwrap_err().problem(), SpecProblem::NotUtf8 { .. }));
+    assert!(matches!(read_file(&path).unwrap_err().problem(), SpecProblem::NotText { .. }));
     std::fs::File::create(&path).unwrap().set_len(50_000_000).unwrap();
     let error = read_file(&path).unwrap_err();
     assert!(

@@ -4,6 +4,7 @@ use std::fmt;
 use std::io;
 
 use super::super::RowRule;
+use super::text::InvalidBytes;
 
 /// The maximum number of characters of a value or row that a message quotes.
 const QUOTED: usize = 160;
@@ -47,6 +48,9 @@ impl TraceError {
 
     /// Creates the error for a read failure after `lines` lines.
     pub(crate) fn broken(lines: u64, error: &io::Error) -> TraceError {
+        if let Some(invalid) = error.get_ref().and_then(|cause| cause.downcast_ref::<InvalidBytes>()) {
+            return TraceError::at(lines + 1, invalid.to_string());
+        }
         let after = match lines {
             0 => "cannot read the trace".to_owned(),
             _ => format!("cannot read beyond line {lines}"),

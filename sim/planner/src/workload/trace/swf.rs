@@ -84,7 +84,7 @@ pub(crate) fn read<R: BufRead>(mut lines: Lines<R>, options: &TraceOptions) -> R
 
 /// Reads the rows of a log unchanged, for studies that select and repair jobs by their own rules.
 pub fn read_swf_rows(reader: impl BufRead) -> Result<Vec<[f64; COLUMNS]>, TraceError> {
-    let mut lines = Lines::new(text::decode(reader)?.reader());
+    let mut lines = Lines::new(text::decode(reader, None)?.reader());
     let mut rows = Vec::new();
     let mut line = Vec::new();
     while lines.take(&mut line)? {

@@ -4,8 +4,6 @@
 use std::borrow::Cow;
 use std::io::BufRead;
 
-use encoding_rs::WINDOWS_1252;
-
 use super::error::excerpt;
 use super::lines::MAX_LINE;
 use super::{Lines, TraceError};
@@ -159,7 +157,7 @@ impl<R: BufRead> Table<R> {
             }
             row.clear(self.lines.number());
             match &mut self.layout {
-                Layout::Aligned(columns) => row.cut(&self.last, columns),
+                Layout::Aligned(columns) => row.cut_aligned(&self.last, columns),
                 Layout::Whitespace => row.split(&self.last),
                 Layout::Separated(csv) => read_record(csv, &mut self.lines, &mut self.last, row)?,
             }
@@ -211,11 +209,11 @@ fn read_record<R: BufRead>(
     }
 }
 
-/// Decodes `field` as UTF-8, or else as Windows-1252, since names that are not UTF-8 come from old Windows programs.
+/// Returns `field` without surrounding spaces. Nothing is replaced, since a field is a part of decoded text.
 fn text(field: &[u8]) -> Cow<'_, str> {
-    match std::str::from_utf8(field) {
-        Ok(text) => Cow::Borrowed(text.trim()),
-        Err(_) => WINDOWS_1252.decode_without_bom_handling(field).0,
+    match String::from_utf8_lossy(field) {
+        Cow::Borrowed(text) => Cow::Borrowed(text.trim()),
+        owned => owned,
     }
 }
 

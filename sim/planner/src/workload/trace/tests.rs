@@ -39,7 +39,6 @@ fn a_table_gives_the_same_jobs_in_any_file_format() {
     assert_eq!(first.needs, Resources { vcpu: 8, memory_mib: 0, gpu_milli: 8000 });
     assert_eq!((second.instances, second.needs.gpu_milli, second.runs), (2, 6000, Micros(157_500_000)));
     let marked = |prefix: &[u8], text: Vec<u8>| [prefix, &text].concat();
-    let old: Vec<u8> = TABLE.chars().map(|c| u8::try_from(u32::from(c)).unwrap()).collect();
     let reversed: String = TABLE
         .lines()
         .map(|line| line.split(',').rev().collect::<Vec<_>>().join(",") + "\n")
@@ -54,9 +53,6 @@ fn a_table_gives_the_same_jobs_in_any_file_format() {
         ("UTF-8 with its mark", marked(b"\xEF\xBB\xBF", TABLE.into())),
         ("UTF-16 with its mark", marked(b"\xFF\xFE", utf16(TABLE, false))),
         ("big-endian UTF-16 with its mark", marked(b"\xFE\xFF", utf16(TABLE, true))),
-        ("UTF-16 without mark", utf16(TABLE, false)),
-        ("big-endian UTF-16 without mark, gzipped", gzip(&utf16(TABLE, true))),
-        ("Windows-1252", old),
         ("CRLF", TABLE.replace('\n', "\r\n").into()),
         ("CR", TABLE.replace('\n', "\r").into()),
         ("semicolons", TABLE.replace(',', ";").into()),
@@ -76,6 +72,32 @@ fn a_table_gives_the_same_jobs_in_any_file_format() {
         let found = read_bytes(&text).expect(name);
         assert_eq!(Workload { reading: expected.reading.clone(), ..found }, expected, "{name}");
     }
+}
+
+#[test]
+fn another_encoding_is_refused_until_it_is_named() {
+    let latin = |text: &str| Vec::from_iter(text.chars().map(|c| u8::try_from(c).unwrap()));
+    let json = "[{\"submit_time\": 0, \"cpus\": 1, \"duration\": 5,\n\"user\": \"Zoë\"}]";
+    let aligned =
+        "User Submit_time CPUs Duration\n---- ----------- ---- --------\n Zoë          10    4      125\n";
+    let long = format!("user,submit_time,cpus,duration\n{}Zoë,9,1,5\n", "bob,0,1,5\n".repeat(9000));
+    for (text, bytes, name, line) in [
+        (TABLE, latin(TABLE), "windows-1252", Some(2)),
+        (json, latin(json), "latin1", Some(2)),
+        (aligned, latin(aligned), "cp1252", Some(3)),
+        (&*long, gzip(&latin(&long)), "windows-1252", Some(9002)),
+        (TABLE, utf16(TABLE, false), "utf-16le", None),
+        (TABLE, gzip(&utf16(TABLE, true)), "utf-16be", None),
+    ] {
+        let error = read_bytes(&bytes).unwrap_err();
+        assert!(error.problem.contains("`--encoding ") && error.line == line, "{name}: {error}");
+
+        let options = TraceOptions { encoding: Some(name.parse().unwrap()), ..TraceOptions::default() };
+        let jobs = read(&bytes[..], &options).unwrap().jobs;
+        assert!(jobs.iter().any(|job| job.user.as_deref() == Some("Zoë")), "{name}");
+        assert_eq!(jobs, read_bytes(text.as_bytes()).unwrap().jobs, "{name}");
+    }
+    assert_eq!(read_bytes(aligned.as_bytes()).unwrap().jobs[0].runs, Micros::seconds(125));
 }
 
 #[test]
@@ -168,7 +190,8 @@ fn invalid_files_are_refused_with_a_suggested_fix() {
         ),
         (
             b"\x00\x01\x02\x00\x00\x00",
-            "the file is no text; a trace is an SWF log, a table such as CSV, or JSON, also gzipped",
+            "the file is no text; a trace is an SWF log, a table such as CSV, or JSON, also gzipped. UTF-16 without a \
+             byte order mark needs `--encoding utf-16le` or `utf-16be`",
         ),
         (b"hello\n", "line 1: no format of traces is recognised. A table needs a line of column names"),
         (

@@ -119,19 +119,19 @@ impl QuotaImportArgs {
     }
 
     fn read(path: &Path) -> anyhow::Result<String> {
-        let mut text = String::new();
+        let mut bytes = Vec::new();
         let reader: Box<dyn Read> = if path.as_os_str() == "-" {
             Box::new(std::io::stdin())
         } else {
             let open = std::fs::File::open(path);
             Box::new(open.with_context(|| format!("cannot read {}", path.display()))?)
         };
-        let read = reader.take(FILE_MAX_BYTES + 1).read_to_string(&mut text);
+        let read = reader.take(FILE_MAX_BYTES + 1).read_to_end(&mut bytes);
         read.with_context(|| format!("cannot read {}", path.display()))?;
-        if text.len() as u64 > FILE_MAX_BYTES {
+        if bytes.len() as u64 > FILE_MAX_BYTES {
             return Err(anyhow!("{} is too large: more than {FILE_MAX_BYTES} bytes", path.display()));
         }
-        Ok(text)
+        tidegate_os::text::decode(&bytes).with_context(|| format!("cannot read {}", path.display()))
     }
 }
 

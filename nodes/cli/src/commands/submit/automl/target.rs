@@ -7,10 +7,12 @@
 use crate::error::CliError;
 use anyhow::Context as _;
 use csv::StringRecord;
+use encoding_rs::Encoding;
 use std::cmp::Reverse;
 use std::collections::BTreeSet;
 use std::io::Read;
 use std::path::Path;
+use tidegate_os::text::{self, FilePart};
 use tidegate_spec::nearest;
 
 /// The maximum number of bytes that are read from a file to infer the task.
@@ -21,8 +23,12 @@ const HEADER_ROWS: usize = 50;
 /// as amounts.
 const MAX_CLASSES: usize = 20;
 const MISSING: [&str; 10] = ["", "?", "-", "–", "—", "na", "n/a", "nan", "null", "none"];
-/// The characters of Windows-1252 from 0x80 on, where it differs from Unicode.
-const WINDOWS_1252: &str = "€\u{81}‚ƒ„…†‡ˆ‰Š‹Œ\u{8d}Ž\u{8f}\u{90}‘’“”•–—˜™š›œ\u{9d}žŸ";
+
+/// Parses the value of `--encoding`.
+pub(super) fn parse_encoding(name: &str) -> Result<&'static Encoding, &'static str> {
+    Encoding::for_label_no_replacement(name.as_bytes())
+        .ok_or("name an encoding such as windows-1252, shift_jis or utf-16le")
+}
 
 /// Returns the first values of the column `target`, or `None` if `file` is not a local delimited file.
 ///
@@ -30,6 +36,7 @@ const WINDOWS_1252: &str = "€\u{81}‚ƒ„…†‡ˆ‰Š‹Œ\u{8d}Ž\u{8f}
 /// the options in `others` name.
 pub(super) fn read_values(
     file: &Path,
+    encoding: &'static Encoding,
     target: &str,
     others: &[(&str, &[String])],
 ) -> Result<Option<Vec<String>>, CliError> {
@@ -42,11 +49,12 @@ pub(super) fn read_values(
     let mut head = Vec::new();
     let read = std::fs::File::open(file).and_then(|file| file.take(HEAD_BYTES).read_to_end(&mut head));
     read.with_context(|| format!("cannot read {}", file.display()))?;
-    let text = decode(&head);
-    // NUL characters mean UTF-32 or a binary file.
-    if text.chars().take(8).any(|c| c == '\0') {
-        return Ok(None);
-    }
+    let text = text::decode_as(&head, encoding, FilePart::Head).map_err(|error| {
+        CliError::Usage(format!(
+            "{}: {error}, or name its encoding, as in `--encoding windows-1252`",
+            file.display()
+        ))
+    })?;
     let refuse = |what: &str| CliError::Usage(format!("{} {what}", file.display()));
     let mut rows = table(&text, target).into_iter();
     let header = rows.next().ok_or_else(|| refuse("is empty; name a file with rows to learn from"))?;
@@ -67,26 +75,6 @@ pub(super) fn read_values(
         return Err(refuse("has no rows below its header; name a file with rows to learn from"));
     }
     Ok(Some(values))
-}
-
-/// Decodes text in one of the encodings in which Excel saves it: UTF-8, UTF-16 or Windows-1252.
-fn decode(bytes: &[u8]) -> String {
-    let utf16 = |unit: fn([u8; 2]) -> u16| {
-        String::from_utf16_lossy(&Vec::from_iter(bytes.as_chunks::<2>().0.iter().copied().map(unit)))
-    };
-    let of_windows = |byte: &u8| {
-        let special = byte.checked_sub(0x80).and_then(|at| WINDOWS_1252.chars().nth(at.into()));
-        special.unwrap_or(char::from(*byte))
-    };
-    match bytes {
-        [0xff, 0xfe, ..] | [_, 0, ..] => utf16(u16::from_le_bytes),
-        [0xfe, 0xff, ..] | [0, ..] => utf16(u16::from_be_bytes),
-        // Use the Windows encoding only for invalid UTF-8. A character cut off at the end of the sample does not count.
-        _ if std::str::from_utf8(bytes).is_err_and(|error| error.error_len().is_some()) => {
-            bytes.iter().map(of_windows).collect()
-        }
-        _ => String::from_utf8_lossy(bytes).into_owned(),
-    }
 }
 
 /// Parses `text` and returns its rows, starting with the header. The header is the widest row that contains `target`,
@@ -152,15 +140,11 @@ mod tests {
     use super::*;
 
     #[test]
-    fn csv_header_is_found_in_spreadsheet_encodings_and_dialects() {
-        let utf16 = Vec::from_iter("\u{feff}größe\t€\r\n1\t2\r\n".encode_utf16().flat_map(u16::to_le_bytes));
-        for file in [
-            &utf16[..],
-            b"gr\xf6\xdfe;\x80\n1;2\n",
-            "größe, \"€\"\n1, 2\n".as_bytes(),
-            "sep=;\nPrices, by size;\n;\ngröße;€\n1;2\n".as_bytes(),
-        ] {
-            assert_eq!(table(&decode(file), "€"), [vec!["größe", "€"], vec!["1", "2"]]);
+    fn csv_header_is_found_in_spreadsheet_dialects() {
+        for file in
+            ["größe\t€\r\n1\t2\r\n", "größe, \"€\"\n1, 2\n", "sep=;\nPrices, by size;\n;\ngröße;€\n1;2\n"]
+        {
+            assert_eq!(table(file, "€"), [vec!["größe", "€"], vec!["1", "2"]]);
         }
     }
 

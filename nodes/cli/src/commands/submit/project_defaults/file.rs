@@ -194,7 +194,7 @@ fn read_python_table(path: &Path) -> Result<Option<Table>, CliError> {
     let Ok(Some(bytes)) = read_bytes(path) else { return Ok(None) };
     match parse_table(path, &bytes) {
         Ok(table) => Ok(table.get("tool").and_then(|tools| tools.get("tidegate")?.as_table()).cloned()),
-        // UTF-16 has a zero byte beside each letter.
+        // UTF-16 without a byte order mark is refused, and has a zero byte beside each letter.
         Err(error) if String::from_utf8_lossy(&bytes).replace('\0', "").contains("tool.tidegate") => {
             Err(error)
         }
@@ -204,9 +204,8 @@ fn read_python_table(path: &Path) -> Result<Option<Table>, CliError> {
 
 fn parse_table(path: &Path, bytes: &[u8]) -> Result<Table, CliError> {
     let refuse = |why: &str| CliError::Usage(format!("{}: {why}", path.display()));
-    let text = std::str::from_utf8(bytes)
-        .map_err(|_| refuse("TOML must be UTF-8; save the file in that encoding"))?;
-    text.trim_start_matches('\u{feff}').parse::<Table>().map_err(|error| refuse(error.to_string().trim_end()))
+    let text = tidegate_os::text::decode(bytes).map_err(|error| refuse(&error.to_string()))?;
+    text.parse::<Table>().map_err(|error| refuse(error.to_string().trim_end()))
 }
 
 fn read_bytes(path: &Path) -> Result<Option<Vec<u8>>, CliError> {

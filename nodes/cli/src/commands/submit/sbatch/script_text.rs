@@ -1,4 +1,4 @@
-//! Reads a batch script. One that cannot be a job's command, because it is too long or not UTF-8, is uploaded as an input.
+//! Reads a batch script as bytes. One that cannot be a job's command, because it is too long or not UTF-8, is uploaded as an input.
 
 use crate::commands::submit::source::read_stdin_bytes;
 use crate::error::CliError;
@@ -6,7 +6,7 @@ use anyhow::Context;
 use serde_json::json;
 use std::path::Path;
 use tempfile::TempDir;
-use tidegate_spec::{Converted, FILE_LIMIT, SbatchCall, SpecProblem};
+use tidegate_spec::{Converted, FILE_LIMIT, read_small_file};
 
 /// The longest script that is part of its job. A whole job may have 64 KiB.
 const MAX_COMMAND_BYTES: usize = 60 << 10;
@@ -20,14 +20,8 @@ pub(super) struct ScriptText {
 }
 
 impl ScriptText {
-    pub(super) fn read_file(call: &SbatchCall, path: &Path) -> Result<ScriptText, CliError> {
-        match call.convert_file(path) {
-            Err(error) if matches!(error.problem(), SpecProblem::NotUtf8 { .. }) => {
-                let bytes = std::fs::read(path).with_context(|| format!("cannot read {}", path.display()))?;
-                ScriptText::from_bytes(bytes)
-            }
-            script => ScriptText::from_bytes(super::text_of(&script?).into_bytes()),
-        }
+    pub(super) fn read_file(path: &Path) -> Result<ScriptText, CliError> {
+        ScriptText::from_bytes(read_small_file(path)?)
     }
 
     pub(super) fn read_stdin() -> Result<ScriptText, CliError> {
@@ -40,11 +34,14 @@ impl ScriptText {
                 "a script can have up to {FILE_LIMIT} bytes; move its commands into a file that it calls"
             )));
         }
+        if bytes.contains(&0) {
+            return Err(CliError::Usage(
+                "the script is not text, or is UTF-16; save it as UTF-8, or use --wrap to run a program"
+                    .to_owned(),
+            ));
+        }
         let text = String::from_utf8_lossy(&bytes).into_owned();
         let is_utf8 = text.as_bytes() == bytes;
-        if !is_utf8 && bytes.contains(&0) {
-            return Err(CliError::Usage("the script is not text; to run a program, use --wrap".to_owned()));
-        }
         Ok(ScriptText { bytes: (!is_utf8 || bytes.len() > MAX_COMMAND_BYTES).then_some(bytes), text })
     }
 

@@ -151,6 +151,7 @@ impl<'a> Requirements<'a> {
 /// next one.
 fn join_lines(text: &str) -> Vec<(Range<usize>, String)> {
     let mut lines: Vec<(Range<usize>, String)> = Vec::new();
+    // The files of a stored environment may have a byte order mark, which pip ignores.
     let mut rest = text.trim_start_matches('\u{feff}');
     let mut goes_on = false;
     while !rest.is_empty() {

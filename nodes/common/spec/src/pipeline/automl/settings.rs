@@ -47,6 +47,7 @@ const FEATURIZATION: MapSchema = keys(&[
     "blocked_transformers",
     "column_name_and_types",
     "date_order",
+    "encoding",
     "transformer_params",
     "dataset_language",
     "enable_dnn_featurization",
@@ -209,10 +210,14 @@ fn read_featurization(given: &Fields<'_>, warnings: &mut Vec<SpecError>) -> Resu
             imputers.push(json!({"fields": names(&imputer.required("fields")?)?, "parameters": checked}));
         }
     }
-    Ok(json!({
+    let mut settings = json!({
         "mode": given.read("mode", mode)?, "blocked_transformers": blocked, "column_name_and_types": kinds, "imputers": imputers,
         "date_order": given.read("date_order", |order| parse_keyword(order, &["dmy", "mdy", "ymd"]))?,
-    }))
+    });
+    if let Some(encoding) = given.text("encoding")? {
+        settings["encoding"] = encoding.into();
+    }
+    Ok(settings)
 }
 
 fn read_forecasting(given: &Fields<'_>) -> Result<Value, SpecError> {

@@ -28,20 +28,18 @@ pub(crate) fn parse(source: &Arc<SourceText>) -> Result<YamlNode, SpecError> {
         root: None,
         total: NodeCost::default(),
     };
-    // A byte order mark before a document is valid and is skipped.
-    let bom_length = if source.text.starts_with('\u{feff}') { '\u{feff}'.len_utf8() } else { 0 };
-    for event in Parser::new_from_str_with_options(&source.text[bom_length..], options) {
+    for event in Parser::new_from_str_with_options(&source.text, options) {
         let (event, span) = event.map_err(|error| {
             let marker = error.marker();
             let position = TextPosition {
                 line: marker.line(),
                 column: marker.col() + 1,
-                offset: (marker.byte_offset().unwrap_or_default() + bom_length).min(source.text.len()),
+                offset: marker.byte_offset().unwrap_or_default().min(source.text.len()),
                 length: 0,
             };
             builder.refuse(SpecProblem::Malformed { what: error.info() }, position)
         })?;
-        builder.take(event, position(&span, bom_length))?;
+        builder.take(event, position(&span))?;
     }
     match builder.root {
         Some(node) if node.value != Value::Null => Ok(node),
@@ -50,12 +48,12 @@ pub(crate) fn parse(source: &Arc<SourceText>) -> Result<YamlNode, SpecError> {
     }
 }
 
-fn position(span: &Span, bom_length: usize) -> TextPosition {
+fn position(span: &Span) -> TextPosition {
     let range = span.byte_range().unwrap_or_default();
     TextPosition {
         line: span.start.line(),
         column: span.start.col() + 1,
-        offset: range.start + bom_length,
+        offset: range.start,
         length: range.len(),
     }
 }

@@ -28,14 +28,6 @@ fn values_have_positions_and_maps_keep_key_order() {
 }
 
 #[test]
-fn a_byte_order_mark_is_skipped() {
-    let text = "\u{feff}a: 1\nb: 2\n";
-    let tree = read(text).unwrap();
-    let position = entry(&tree, "b").position;
-    assert_eq!((position.line, position.column, &text[position.offset..position.offset + 1]), (2, 1, "b"));
-}
-
-#[test]
 fn quotes_and_tags_decide_the_type() {
     let tree = read("a: '1'\nb: !!str 1\nc: !!int '5'\nd: !!float 5\n").unwrap();
     assert_eq!(entry(&tree, "a").node.value, Value::Text("1".to_owned()));

@@ -100,7 +100,24 @@ impl Row {
         self.cut(line, &columns);
     }
 
-    /// Fills the row from a line whose columns are aligned.
+    /// Fills the row from a line whose columns are aligned. `sacct` pads values to a number of bytes, but other programs
+    /// count characters, and so did a file that had one byte for each.
+    pub(super) fn cut_aligned(&mut self, line: &[u8], columns: &[Range<usize>]) {
+        let is_after_space = |column: &Range<usize>| {
+            column.start == 0 || line.get(column.start - 1).is_none_or(|byte| *byte == b' ')
+        };
+        if line.is_ascii() || columns.iter().all(is_after_space) {
+            return self.cut(line, columns);
+        }
+
+        let starts: Vec<usize> = String::from_utf8_lossy(line).char_indices().map(|(at, _)| at).collect();
+        let to_byte = |character: usize| starts.get(character).copied().unwrap_or(line.len());
+        let columns: Vec<_> =
+            columns.iter().map(|column| to_byte(column.start)..to_byte(column.end)).collect();
+        self.cut(line, &columns);
+    }
+
+    /// Fills the row from the byte ranges `columns` of `line`.
     pub(super) fn cut(&mut self, line: &[u8], columns: &[Range<usize>]) {
         for column in columns {
             let part = &line[column.start.min(line.len())..column.end.min(line.len())];

@@ -48,12 +48,3 @@ fn quoted_values_keep_separators_and_line_breaks() {
         "line 3: a value begins with a quote that never ends; add the second quote"
     );
 }
-
-#[test]
-fn names_in_a_legacy_encoding_are_read() {
-    let known = |header: &Header| header.has(&["user"]);
-    let mut table = Table::open(Lines::new(&b"user,n\nJ\xFCrgen,5\n"[..]), &known).unwrap();
-    let mut row = Row::new();
-    assert!(table.next(&mut row).unwrap());
-    assert_eq!(table.read_cell(&row, 0).unwrap().text, "Jürgen");
-}
