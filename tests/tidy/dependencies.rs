@@ -318,6 +318,7 @@ fn the_keeper_has_no_async_runtime() {
         "libc",
         "memchr",
         "nix",
+        "percent-encoding",
         "procfs-core",
         "rmp-serde",
         "rustix",

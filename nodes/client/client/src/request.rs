@@ -10,6 +10,8 @@ use tidegate_api::{UPLOAD_OFFSET_HEADER, VERIFY_HEADER};
 use ureq::http::request::Builder;
 use ureq::http::{Method, Request};
 
+pub(crate) use tidegate_os::url::escape as segment;
+
 /// Header by which the server recognises a repeated change.
 const IDEMPOTENCY_KEY: &str = "idempotency-key";
 
@@ -187,29 +189,9 @@ pub(crate) fn present<const N: usize>(pairs: [(&str, Option<String>); N]) -> Vec
     pairs.into_iter().filter_map(|(key, value)| Some((key, value?))).collect()
 }
 
-/// Percent-encodes a part of a path or a value in a query.
-pub(crate) fn segment(name: &str) -> String {
-    let mut text = String::with_capacity(name.len());
-    for byte in name.bytes() {
-        match byte {
-            b'a'..=b'z' | b'A'..=b'Z' | b'0'..=b'9' | b'-' | b'_' | b'.' | b'~' => {
-                text.push(char::from(byte))
-            }
-            other => text.push_str(&format!("%{other:02X}")),
-        }
-    }
-    text
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn names_are_escaped_in_paths() {
-        assert_eq!(segment("a.b-c_d"), "a.b-c_d");
-        assert_eq!(segment("../x y?é"), "..%2Fx%20y%3F%C3%A9");
-    }
 
     #[test]
     fn writes_keep_their_idempotency_key_and_reads_have_none() {

@@ -9,8 +9,8 @@
 //!   program's own file, `procfs` reads `/proc`, and `restarts` computes the back-off before a restart.
 //! - Users: `unix_user` looks up Unix accounts, and runs commands and accesses files with their rights. `sandbox`
 //!   hides files and processes from a command.
-//! - Others: `env_vars` has the names of all environment variables, `clock` reads the boot clock, and `erased` erases
-//!   the types of closures for other threads.
+//! - Others: `env_vars` has the names of all environment variables, `clock` reads the boot clock, `url` reads and
+//!   escapes parts of URLs, and `erased` erases the types of closures for other threads.
 //!
 //! The client also builds for macOS and Windows. Modules that only nodes and controllers need exist only on Linux.
 
@@ -37,6 +37,7 @@ pub mod search_path;
 pub mod text;
 #[cfg(target_os = "linux")]
 pub mod unix_user;
+pub mod url;
 
 use std::io;
 use std::sync::{Mutex, MutexGuard, PoisonError};

@@ -202,12 +202,6 @@ fn read_text(path: &Path) -> Result<String, UnknownPackages> {
 fn parse_editable(text: &str) -> Option<PathBuf> {
     let origin: serde_json::Value = serde_json::from_str(text).ok()?;
     let url = origin["url"].as_str().filter(|_| origin["dir_info"]["editable"] == true)?;
-    let mut parts = url.strip_prefix("file://")?.split('%');
-    let mut path = parts.next()?.as_bytes().to_vec();
-    for part in parts {
-        let (digits, rest) = part.split_at_checked(2)?;
-        path.push(u8::from_str_radix(digits, 16).ok()?);
-        path.extend(rest.as_bytes());
-    }
+    let path = percent_encoding::percent_decode_str(url.strip_prefix("file://")?).collect();
     Some(std::ffi::OsString::from_vec(path).into())
 }

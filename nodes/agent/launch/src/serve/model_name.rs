@@ -98,13 +98,7 @@ impl ModelMention {
     fn replace(self, head: &mut HttpRequest, body: &mut Vec<u8>, name: &str) {
         match self {
             ModelMention::Query(range) => {
-                let encode = |byte: u8| match byte {
-                    b'-' | b'.' | b'_' | b'0'..=b'9' | b'a'..=b'z' | b'A'..=b'Z' => {
-                        char::from(byte).to_string()
-                    }
-                    _ => format!("%{byte:02X}"),
-                };
-                head.path_and_query.replace_range(range, &name.bytes().map(encode).collect::<String>());
+                head.path_and_query.replace_range(range, &tidegate_os::url::escape(name))
             }
             ModelMention::Json(range) => {
                 let quoted = serde_json::Value::from(name).to_string();

@@ -65,9 +65,5 @@ async fn fetch_json(preparer: &Preparer, assignment: &Assignment, path: String) 
 
 /// Returns the path of `run` in the REST API.
 pub(super) fn format_run_path(run: &str) -> String {
-    let escape = |byte: u8| match byte {
-        b'-' | b'_' | b'0'..=b'9' | b'a'..=b'z' | b'A'..=b'Z' => char::from(byte).to_string(),
-        _ => format!("%{byte:02X}"),
-    };
-    format!("/api/v1/runs/{}", run.bytes().map(escape).collect::<String>())
+    format!("/api/v1/runs/{}", tidegate_os::url::escape(run))
 }

@@ -71,14 +71,7 @@ pub fn fill_secrets(text: &str, value: impl Fn(&str) -> Option<String>) -> Resul
 
 /// Percent-encodes `value` for the credentials of a URL. A `:` is kept, so a value may be `USER:PASSWORD`.
 fn in_url(value: &str) -> String {
-    let written = |byte: u8| {
-        if byte.is_ascii_alphanumeric() || b"-._~:".contains(&byte) {
-            char::from(byte).to_string()
-        } else {
-            format!("%{byte:02X}")
-        }
-    };
-    value.trim().bytes().map(written).collect()
+    tidegate_os::url::escape(value.trim()).replace("%3A", ":")
 }
 
 impl EnvironmentRef {

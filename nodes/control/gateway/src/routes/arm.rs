@@ -6,7 +6,8 @@
 
 mod call;
 
-pub(crate) use call::{ArmCall, escape, origin};
+pub(crate) use call::{ArmCall, origin};
+pub(crate) use tidegate_os::url::escape;
 
 use super::table::{Dialect, Route};
 use crate::guard::RouteNeed;

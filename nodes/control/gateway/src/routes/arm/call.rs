@@ -21,6 +21,7 @@ use serde_json::{Value, json};
 use std::collections::BTreeMap;
 use std::time::Duration;
 use tidegate_api::Page;
+use tidegate_os::url::escape;
 use tidegate_store::Digest;
 
 /// The query parameter of `nextLink`.
@@ -179,13 +180,4 @@ fn json_or_null<T: DeserializeOwned>(bytes: &[u8]) -> serde_json::Result<T> {
 
 async fn read_json<T: DeserializeOwned>(response: HttpResponse) -> ApiResult<T> {
     json_or_null(&to_bytes(response.into_body()).await.map_err(internal)?).map_err(internal)
-}
-
-/// Percent-encodes `text` for use as a path segment or a query value.
-pub(crate) fn escape(text: &str) -> String {
-    let one = |byte: u8| match byte {
-        b'.' | b'-' | b'_' | b'0'..=b'9' | b'a'..=b'z' | b'A'..=b'Z' => char::from(byte).to_string(),
-        _ => format!("%{byte:02X}"),
-    };
-    text.bytes().map(one).collect()
 }
