@@ -315,6 +315,7 @@ fn the_keeper_has_no_async_runtime() {
     let blocking = [
         "crc32fast",
         "encoding_rs",
+        "http",
         "libc",
         "memchr",
         "nix",

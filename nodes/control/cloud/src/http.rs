@@ -1,9 +1,9 @@
 //! Sends HTTP requests to a cloud, with timeouts and size limits.
 
 use crate::cloud::{CloudResult, refused, uncertain};
-use crate::settings::is_loopback;
 use serde_json::Value;
 use std::time::Duration;
+use tidegate_os::url::is_loopback;
 use tidegate_scheduler::rental::{CallFailure, FailureKind};
 use tidegate_scheduler::time::Millis;
 use tidegate_transport::tls::web::{HttpsConnector, WebClient};

@@ -4,6 +4,7 @@ use crate::kubernetes::PodSize;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
+use tidegate_os::url::is_loopback;
 use tidegate_scheduler::command::{AccountTerms, SpendingLimits};
 use tidegate_scheduler::rental::Pacing;
 use tidegate_scheduler::time::Millis;
@@ -365,14 +366,6 @@ impl AccountSettings {
         let stand_in = self.endpoint.as_ref().filter(|url| is_loopback(url));
         given.or(stand_in).map_or(default, |url| url.trim_end_matches('/')).to_owned()
     }
-}
-
-/// Returns `true` if the host of `url` is `localhost` or a loopback address.
-pub(crate) fn is_loopback(url: &str) -> bool {
-    let host =
-        url.parse::<ureq::http::Uri>().ok().and_then(|uri| uri.host().map(str::to_owned)).unwrap_or_default();
-    host == "localhost"
-        || host.trim_matches(['[', ']']).parse::<std::net::IpAddr>().is_ok_and(|ip| ip.is_loopback())
 }
 
 #[cfg(test)]

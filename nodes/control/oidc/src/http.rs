@@ -3,8 +3,8 @@
 use crate::error::OidcError;
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
-use std::net::IpAddr;
 use std::time::Duration;
+use tidegate_os::url::is_loopback;
 use tidegate_transport::tls::web::HttpsConnector;
 use ureq::http::{Response, Uri};
 use ureq::unversioned::resolver::DefaultResolver;
@@ -118,12 +118,6 @@ impl OauthRefusal {
 /// Encodes fields for a form body or a query string.
 pub(crate) fn form(fields: &[(&str, &str)]) -> String {
     serde_urlencoded::to_string(fields).expect("pairs of strings can always be encoded")
-}
-
-pub(crate) fn is_loopback(url: &str) -> bool {
-    let Ok(uri) = url.parse::<Uri>() else { return false };
-    let host = uri.host().unwrap_or_default();
-    host == "localhost" || host.trim_matches(['[', ']']).parse::<IpAddr>().is_ok_and(|ip| ip.is_loopback())
 }
 
 /// Returns `true` if requests to `url` are encrypted, or stay on this machine.

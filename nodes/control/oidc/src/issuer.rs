@@ -1,7 +1,7 @@
 //! Implements discovery and the three grants: an authorization code with PKCE, a device code, and a refresh token.
 
 use crate::error::{IdTokenFault, OidcError};
-use crate::http::{IssuerHttp, form, is_loopback, is_protected};
+use crate::http::{IssuerHttp, form, is_protected};
 use crate::id_token::IssuerKeys;
 use crate::identity::{PersonClaims, choose_name, is_usable_name};
 use crate::renewal;
@@ -13,6 +13,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
+use tidegate_os::url::is_loopback;
 
 /// How long the issuer's keys are cached, and so the longest time for which a withdrawn key is still accepted.
 const CACHE_TIME: Duration = Duration::from_mins(5);

@@ -1,11 +1,12 @@
 //! The `sign_in` table of a controller's configuration file.
 
 use crate::error::InvalidSignInSetting;
-use crate::http::{is_loopback, is_protected};
+use crate::http::is_protected;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::fs;
 use std::path::PathBuf;
+use tidegate_os::url::is_loopback;
 use tidegate_types::access::{AccessRole, GroupRights};
 use tidegate_types::time::Millis;
 

@@ -11,11 +11,11 @@ use crate::output::{OutputFormat, note};
 use crate::prompt;
 use clap::{Args, ValueEnum};
 use std::io::{IsTerminal, stdin};
-use std::net::IpAddr;
 use tidegate_client::{
     Client, ClientError, ClusterChoice, Context, Contexts, Proxy, ServerTrust, Servers, find_proxy_variable,
     parse_fingerprint, untrusted_ca,
 };
+use tidegate_os::url::is_loopback;
 use tidegate_transport::tls::Fingerprint;
 
 #[derive(Debug, Args)]
@@ -199,12 +199,7 @@ fn https_by_default(urls: &str) -> String {
 /// Fails if one of `servers` uses plain HTTP to another machine, since the token could be read on its way. Plain HTTP
 /// within this machine, as through a tunnel, is allowed.
 fn refuse_readable_tokens(servers: &[String]) -> Result<(), CliError> {
-    let is_readable = |server: &&String| {
-        server.strip_prefix("http://").is_some_and(|rest| {
-            let host = rest.rsplit_once(':').map_or(rest, |(host, _)| host).trim_matches(['[', ']']);
-            host != "localhost" && !host.parse::<IpAddr>().is_ok_and(|ip| ip.is_loopback())
-        })
-    };
+    let is_readable = |server: &&String| server.starts_with("http://") && !is_loopback(server);
     match servers.iter().find(is_readable) {
         None => Ok(()),
         Some(server) => Err(CliError::Usage(format!(

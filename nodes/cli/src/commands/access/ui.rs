@@ -96,9 +96,9 @@ pub(super) fn browser() -> Option<PathBuf> {
 }
 
 fn without_browser(server: &str) -> String {
-    let local =
-        server.strip_prefix("http://").and_then(|address| address.trim_end_matches('/').rsplit_once(':'));
+    let local = tidegate_os::url::parse_host_and_port(server).filter(|_| server.starts_with("http://"));
     let tunnel = local.map_or_else(String::new, |(host, port)| {
+        let host = if host.contains(':') { format!("[{host}]") } else { host };
         format!(" From another machine, first run there: ssh -L {port}:{host}:{port} THIS_MACHINE")
     });
     format!("this machine has no display; open the link in a browser within five minutes.{tunnel}")

@@ -13,6 +13,7 @@ use std::collections::BTreeMap;
 use std::path::{Component, Path, PathBuf};
 use tidegate_client::Client;
 use tidegate_os::env_vars::{CONDA_PREFIX, PATH, VIRTUAL_ENV};
+use tidegate_os::url::is_loopback;
 use tidegate_spec::shell_record::UnusedEnvironment;
 use tidegate_spec::{CommandJob, EnvironmentRef, PipelineDocument, SHARDS};
 
@@ -180,11 +181,9 @@ fn find_local_data(client: &Client, job: &CommandJob) -> Option<PathBuf> {
     let local = status.preparation?.local?;
     // A server started from Python has no context, so accept loopback too. Loopback could be an SSH tunnel, so also
     // require the data folder to exist here.
-    let is_loopback =
-        |url: &String| ["://127.0.0.1:", "://localhost:", "://[::1]:"].iter().any(|host| url.contains(host));
     let has_context = client.data_folder().is_ok_and(|data| data.is_some());
-    let is_here =
-        (has_context || client.servers().iter().all(is_loopback)) && Path::new(&status.data).exists();
+    let is_here = (has_context || client.servers().iter().all(|url| is_loopback(url)))
+        && Path::new(&status.data).exists();
     let has_local_nodes = || find_pool(client, job).map_or(local.serverless, |pool| pool.provider == "local");
     (is_here && has_local_nodes()).then(|| status.data.into())
 }

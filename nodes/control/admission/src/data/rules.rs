@@ -94,11 +94,7 @@ impl DataRules {
 /// Returns the configuration key and the entry that would allow `store`, or `None` if `allowed` permits it. No name is
 /// resolved and no link followed here, so each connection is checked again.
 pub(crate) fn forbidden(allowed: &AllowedPlaces, store: &RemoteStore) -> Option<(&'static str, String)> {
-    let of_url = |url: &str| {
-        let uri = url.parse::<ureq::http::Uri>().unwrap_or_default();
-        let default_port = if url.starts_with("http:") { 80 } else { 443 };
-        (uri.host().unwrap_or_default().to_owned(), uri.port_u16().unwrap_or(default_port))
-    };
+    let of_url = |url: &str| tidegate_os::url::parse_host_and_port(url).unwrap_or_default();
     let (host, port) = match store {
         RemoteStore::Command { .. } => return None,
         RemoteStore::Folder { root } => {

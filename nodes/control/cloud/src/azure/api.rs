@@ -3,10 +3,11 @@
 use crate::cloud::{CloudDryRun, CloudResult, refused, uncertain};
 use crate::credentials::{self, Expiring};
 use crate::http::{CloudHttp, CloudResponse, MAX_PAGES, METADATA, form, items, text};
-use crate::settings::{AccountSettings, Credentials, is_loopback};
+use crate::settings::{AccountSettings, Credentials};
 use serde_json::{Value, json};
 use std::thread;
 use std::time::{Duration, Instant};
+use tidegate_os::url::is_loopback;
 use tidegate_scheduler::policy::Scarcity;
 use tidegate_scheduler::rental::{CallFailure, FailureKind};
 use tidegate_scheduler::time::Millis;

@@ -3,13 +3,14 @@
 use crate::cloud::{CloudResult, refused};
 use crate::credentials::{check_private, read_small, run_for_json};
 use crate::http::{CloudHttp, items, text};
-use crate::settings::{AccountSettings, Credentials, is_loopback};
+use crate::settings::{AccountSettings, Credentials};
 use data_encoding::BASE64;
 use serde_json::{Value, json};
 use std::path::Path;
 use std::process::Command;
 use std::time::Duration;
 use tidegate_os::env_vars;
+use tidegate_os::url::is_loopback;
 use tidegate_transport::tls::web::WebClient;
 
 const SERVICE_ACCOUNT: &str = "/var/run/secrets/kubernetes.io/serviceaccount";

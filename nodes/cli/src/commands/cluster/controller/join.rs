@@ -224,10 +224,7 @@ fn replace(client: &Client, old: u64, new: u64) -> Result<(), CliError> {
 /// Returns the local address through which this machine reaches one of the URLs in `servers`, with the default
 /// controller port. Returns `None` if no such address is found.
 fn address_towards(servers: &[String]) -> Option<SocketAddr> {
-    let resolve = |url: &String| {
-        let host = url.split_once("://")?.1.trim_end_matches('/');
-        host.to_socket_addrs().or_else(|_| format!("{host}:443").to_socket_addrs()).ok()
-    };
+    let resolve = |url: &String| tidegate_os::url::parse_host_and_port(url)?.to_socket_addrs().ok();
     // Skip loopback addresses: on a controller's machine, Debian resolves the machine's own hostname to loopback.
     let peers = servers.iter().filter_map(resolve).flatten().filter(|peer| !peer.ip().is_loopback());
     let own = peers.filter_map(own_address).find_map(|own| own.parse().ok())?;

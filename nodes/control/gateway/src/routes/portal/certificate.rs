@@ -3,10 +3,10 @@
 use crate::app::App;
 use crate::https::list_machine_names;
 use crate::problem::{ApiResult, internal};
-use actix_web::http::Uri;
 use actix_web::{HttpResponse, get, web};
 use std::net::{Ipv4Addr, SocketAddr};
 use tidegate_api::BrowserCertificate;
+use tidegate_os::url::parse_host;
 
 /// Returns a certificate of the cluster's CA to import into a browser.
 ///
@@ -29,8 +29,4 @@ pub(crate) async fn show(app: web::Data<App>) -> ApiResult {
 
     let certificate = app.controller.authority().issue_for_browsers(&names).map_err(internal)?;
     Ok(HttpResponse::Ok().json(BrowserCertificate { certificate, names }))
-}
-
-fn parse_host(url: &str) -> Option<String> {
-    Some(url.parse::<Uri>().ok()?.host()?.trim_matches(['[', ']']).to_owned())
 }
