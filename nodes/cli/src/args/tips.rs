@@ -175,7 +175,7 @@ impl<'a> TypedLine<'a> {
             } else if !arg.is_empty() && arg.chars().all(is_plain) {
                 format!(" {arg}")
             } else {
-                format!(" '{}'", arg.replace('\'', r"'\''"))
+                format!(" {}", tidegate_spec::shell::quoted(arg))
             };
         }
         line

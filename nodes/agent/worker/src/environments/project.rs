@@ -157,7 +157,7 @@ pub(super) fn own_package(project: &PythonProject, maker: &EnvironmentBuilder<'_
     };
     let variables = maker.programs.variables.iter().chain(&uv.variables).filter(|(name, _)| is_for_uv(name));
     let variables = variables
-        .map(|(name, value)| format!("export {name}='{}'\n", value.replace('\'', r"'\''")))
+        .map(|(name, value)| format!("export {name}={}\n", tidegate_spec::shell::quoted(value)))
         .collect();
     let settings = maker.place.join(SETTINGS);
     Some(OwnPackage { names, uv: uv.program, settings, variables })

@@ -128,12 +128,12 @@ fn literal(text: &str) -> String {
     }
     // Insert `''` into `$[[ ]]` and `{inputs.x}`, so that they are not expanded in the job's command. `${{inputs.x}}`
     // is left intact, for use with `--set inputs.x=...`.
-    let mut text = text.replace('\'', r"'\''").replace("$[[", "$''[[");
+    let mut text = tidegate_spec::shell::quoted(text).replace("$[[", "$''[[");
     for side in ["inputs.", "outputs.", "search_space."] {
         text = text.replace(&format!("{{{side}"), &format!("{{''{side}"));
         text = text.replace(&format!("{{{{''{side}"), &format!("{{{{{side}"));
     }
-    format!("'{text}'")
+    text
 }
 
 /// Finds the first `$TIDEGATE_NAME` or `${TIDEGATE_NAME}` in `text`, or the first arithmetic expansion of such

@@ -222,7 +222,7 @@ fn build_command_line(job: &SlurmAllocation, path: &str) -> io::Result<Vec<Strin
     // the run's `PATH`.
     let is_login = ["bash -l", "bash --login"].iter().any(|shell| first.contains(shell));
     let restore =
-        if is_login { format!("PATH='{}':$PATH ", path.replace('\'', r"'\''")) } else { String::new() };
+        if is_login { format!("PATH={}:$PATH ", tidegate_spec::shell::quoted(path)) } else { String::new() };
     fs::write(&file, [restore.as_bytes(), &script[..]].concat())?;
     let interpreter = first.trim().splitn(2, [' ', '\t']).map(|arg| arg.trim().to_owned());
     Ok(interpreter.chain([file.display().to_string()]).chain(job.slurm.settings.arguments.clone()).collect())

@@ -286,8 +286,8 @@ fn print_request(
         if example.is_none() {
             note("put your own request behind `--data`");
         }
-        let data = example.unwrap_or_else(|| json!({})).to_string().replace('\'', r"'\''");
-        format!("curl {url}{access} -H 'Content-Type: application/json' --data '{data}'")
+        let data = tidegate_spec::shell::quoted(&example.unwrap_or_else(|| json!({})).to_string());
+        format!("curl {url}{access} -H 'Content-Type: application/json' --data {data}")
     } else {
         note(format_args!(
             "if the server has OpenAI's API, the base URL is {openai_url} and the model is {name}"
