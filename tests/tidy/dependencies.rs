@@ -326,6 +326,7 @@ fn the_keeper_has_no_async_runtime() {
         "serde",
         "thiserror",
         "tracing",
+        "which",
     ];
     let mut offenders = Vec::new();
     for package in packages().iter().filter(|package| ours.contains(&package.name.as_str())) {

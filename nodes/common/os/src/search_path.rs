@@ -1,12 +1,6 @@
 //! Finds programs, such as `uv` and `podman`, in `PATH`.
 
-use std::ffi::OsStr;
 use std::path::{Path, PathBuf};
-
-use crate::env_vars;
-
-/// The endings that the file of a program may have beyond the program's name.
-const ENDINGS: &[&str] = if cfg!(windows) { &[".exe", ".cmd", ".bat", ""] } else { &[""] };
 
 /// Resolves the path of a program in a configuration file against that file's `folder`. A bare name, such as `docker`,
 /// is left for the search in `PATH`, unless `folder` contains that program.
@@ -21,15 +15,12 @@ pub fn resolve_program(program: &mut Option<PathBuf>, folder: &Path) {
 
 /// Returns the path of the first of `names` that is found in the `PATH` of this process.
 pub fn find_program(names: &[&str]) -> Option<PathBuf> {
-    find_in(&std::env::var_os(env_vars::PATH)?, names)
+    names.iter().find_map(|name| which::which(name).ok())
 }
 
-fn find_in(path: &OsStr, names: &[&str]) -> Option<PathBuf> {
-    names.iter().find_map(|name| {
-        let in_folder =
-            |folder: PathBuf| ENDINGS.iter().map(move |ending| folder.join(format!("{name}{ending}")));
-        std::env::split_paths(path).flat_map(in_folder).find(|file| is_executable(file))
-    })
+/// Lists all programs called `name` in the `PATH` of this process.
+pub fn list_programs(name: &str) -> Vec<PathBuf> {
+    which::which_all(name).into_iter().flatten().collect()
 }
 
 /// Programs that build conda environments, the fastest first.
@@ -91,10 +82,10 @@ mod tests {
     use super::*;
 
     #[test]
-    fn path_search_skips_files_that_are_not_executable() {
-        let folder = tempfile::tempdir().unwrap();
-        std::fs::write(folder.path().join("sh"), "").unwrap();
-        let path = std::env::join_paths([folder.path(), Path::new("/bin")]).unwrap();
-        assert_eq!(find_in(&path, &["sh"]), Some(PathBuf::from("/bin/sh")));
+    fn a_tool_is_found_by_its_name_or_by_the_path_of_an_executable_file() {
+        let plain = tempfile::NamedTempFile::new().unwrap();
+        assert_eq!(find_tool(Some(plain.path()), &["sh"]), None);
+        assert_eq!(find_tool(Some(Path::new("/bin/sh")), &[]), Some(PathBuf::from("/bin/sh")));
+        assert!(find_tool(None, &["no-such-program", "sh"]).unwrap().ends_with("sh"));
     }
 }

@@ -7,8 +7,7 @@ use std::{
     path::{Path, PathBuf},
 };
 
-use tidegate_os::env_vars::PATH;
-use tidegate_os::search_path::is_executable;
+use tidegate_os::search_path::{find_program, list_programs};
 use tidegate_spec::{GpuBinding, SlurmOption, expand_host_list, parse_slurm_options, split_exports};
 
 use super::{
@@ -243,9 +242,7 @@ fn parse_hosts(option: &SlurmOption) -> Result<Vec<String>, SlurmError> {
 
 /// Returns whether the `PATH` has an `mpirun` other than the one in a script's own folder of programs.
 fn has_mpirun() -> bool {
-    let path = env::var_os(PATH).unwrap_or_default();
-    env::split_paths(&path)
-        .any(|folder| is_executable(&folder.join("mpirun")) && !folder.join("../allocation").exists())
+    list_programs("mpirun").iter().any(|program| !program.with_file_name("../allocation").exists())
 }
 
 fn resolve_instances(job: &SlurmAllocation, list: &str) -> Result<Vec<u32>, SlurmError> {
@@ -262,8 +259,7 @@ fn resolve_instances(job: &SlurmAllocation, list: &str) -> Result<Vec<u32>, Slur
 
 /// Returns `true` if a word of `command` is a program that is linked with Open MPI, or a script that imports `mpi4py`.
 fn uses_open_mpi(command: &[String]) -> bool {
-    let path = env::var_os(PATH).unwrap_or_default();
-    let program = env::split_paths(&path).map(|folder| folder.join(&command[0])).find(|file| file.is_file());
+    let program = find_program(&[command[0].as_str()]);
     let is_mpi = |file: PathBuf| {
         let mut head = Vec::new();
         // Treat an unreadable file as not using MPI. The task reports the error later.
