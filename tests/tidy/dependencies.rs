@@ -324,6 +324,7 @@ fn the_keeper_has_no_async_runtime() {
         "rmp-serde",
         "rustix",
         "serde",
+        "tempfile",
         "thiserror",
         "tracing",
         "which",

@@ -83,7 +83,7 @@ pub(crate) fn unpack(mut from: impl Read, target: &Path, name: &Path) -> io::Res
             }
             // Unpack to a temporary file, so that an interrupted copy does not replace a complete file with a partial
             // one.
-            let draft = DraftFile::beside(&target);
+            let draft = DraftFile::beside(&target).map_err(|error| at(&target, &error))?;
             file.unpack(draft.path()).and_then(|_| draft.publish()).map_err(|error| at(&target, &error))?;
         }
         _ => return Err(io::Error::new(ErrorKind::InvalidData, "the other side has another release")),

@@ -5,10 +5,11 @@
 
 use std::{
     fs::{self, File},
-    hash::{BuildHasher, RandomState},
     io::{self, Write},
-    path::{Path, PathBuf},
+    path::Path,
 };
+
+use tempfile::TempPath;
 
 use crate::permissions::open_with_mode;
 
@@ -42,7 +43,7 @@ pub fn write_with<T>(
     durability: Durability,
     fill: impl FnOnce(&mut File) -> io::Result<T>,
 ) -> io::Result<T> {
-    let draft = DraftFile::beside(path);
+    let draft = DraftFile::beside(path)?;
     // Use `create_new` and set the mode at creation, so that other users can neither read a secret nor plant the file
     // beforehand.
     let mut file = open_with_mode(mode).read(true).create_new(true).open(draft.path())?;
@@ -72,19 +73,19 @@ pub fn target_of_draft(name: &str) -> Option<&str> {
 /// published.
 #[derive(Debug)]
 pub struct DraftFile<'a> {
-    path: PathBuf,
+    path: TempPath,
     target: &'a Path,
-    is_published: bool,
 }
 
 impl<'a> DraftFile<'a> {
-    pub fn beside(target: &'a Path) -> Self {
-        // Use a random suffix rather than the pid, because machines and containers may share a folder.
-        let random = RandomState::new().hash_one(target) as u32;
+    pub fn beside(target: &'a Path) -> io::Result<Self> {
         let of_target = target.file_name().unwrap_or_default().to_string_lossy();
-        let kept = &of_target[..of_target.floor_char_boundary(MAX_KEPT_NAME)];
-        let name = format!(".{kept}.{random:08x}{DRAFT_SUFFIX}");
-        Self { path: target.with_file_name(name), target, is_published: false }
+        let prefix = format!(".{}.", &of_target[..of_target.floor_char_boundary(MAX_KEPT_NAME)]);
+        let folder = target.parent().unwrap_or(target);
+        // Only choose the name: the caller creates the file.
+        let draft =
+            tempfile::Builder::new().prefix(&prefix).suffix(DRAFT_SUFFIX).make_in(folder, |_| Ok(()))?;
+        Ok(Self { path: draft.into_temp_path(), target })
     }
 
     pub fn path(&self) -> &Path {
@@ -94,7 +95,7 @@ impl<'a> DraftFile<'a> {
     /// Renames the draft to its target, with the guarantee of [`Durability::Unsynced`].
     pub fn publish(mut self) -> io::Result<()> {
         rename(&self.path, self.target)?;
-        self.is_published = true;
+        self.path.disable_cleanup(true);
         Ok(())
     }
 }
@@ -110,17 +111,6 @@ pub fn rename(from: &Path, to: &Path) -> io::Result<()> {
         }
     }
     fs::rename(from, to)
-}
-
-impl Drop for DraftFile<'_> {
-    fn drop(&mut self) {
-        if !self.is_published
-            && let Err(error) = fs::remove_file(&self.path)
-            && self.path.exists()
-        {
-            tracing::warn!(file = %self.path.display(), %error, "cannot remove an incomplete file");
-        }
-    }
 }
 
 #[cfg(test)]
@@ -147,7 +137,7 @@ mod tests {
 
     #[test]
     fn draft_file_names_are_unique_and_include_the_target_name() {
-        let [one, other] = [(); 2].map(|()| DraftFile::beside(Path::new("/nowhere/peers.toml")));
+        let [one, other] = [(); 2].map(|()| DraftFile::beside(Path::new("/nowhere/peers.toml")).unwrap());
         assert_ne!(one.path(), other.path());
         assert_eq!(target_of_draft(one.path().file_name().unwrap().to_str().unwrap()), Some("peers.toml"));
         assert_eq!(target_of_draft("peers.toml"), None);

@@ -1,7 +1,7 @@
 //! Starts a Spark or Dask cluster for one run. A program in `programs/` creates it, with the Python of the run's
 //! environment.
 
-use std::{env, fs, io, os::unix::fs::DirBuilderExt, time::Duration};
+use std::{fs, io, os::unix::fs::PermissionsExt, time::Duration};
 
 use serde_json::json;
 use tidegate_transport::tls::{ClusterCa, PeerRole};
@@ -32,8 +32,11 @@ pub(super) fn build_command(plan: &RanksPlan, options: &RunClusterOptions) -> io
         "instance": plan.instance, "addresses": plan.addresses, "port": plan.port, "secret": secret("cluster"),
         "conf": options.conf, "vcpu": options.vcpu, "memory_mib": options.memory_mib,
     });
-    let folder = env::temp_dir().join(format!("cluster-{:x}", rand::random::<u32>()));
-    fs::DirBuilder::new().mode(0o700).create(&folder)?;
+    let folder = tempfile::Builder::new()
+        .prefix("cluster-")
+        .permissions(fs::Permissions::from_mode(0o700))
+        .tempdir()?
+        .keep();
     let settings = settings.to_string();
     let secrets =
         [("plan.json", settings.as_str()), ("identity.pem", identity.pem()), ("ca.pem", ca.cert().pem())];

@@ -164,8 +164,8 @@ impl ImageFetch<'_> {
         let Some(file) = self.shared_file() else { return };
         let log = self.requester.log;
         let tag = self.shared_name();
-        let draft = DraftFile::beside(&file);
         let save = async {
+            let draft = DraftFile::beside(&file)?;
             self.engine.execute(&["tag", &self.name.to_string(), &tag], None, log).await?;
             make_private(file.parent().unwrap_or(&file), None)?;
             if let Some(fingerprint) = fingerprint {

@@ -121,7 +121,7 @@ impl PinnedHistory {
         blobs.check_disk_space_for(self.bytes)?;
         // Write into `incoming`, where the blob store cleans up files left by a crash.
         let name = blobs.folder().join("incoming/history");
-        let draft = DraftFile::beside(&name);
+        let draft = DraftFile::beside(&name).map_err(|error| StoreError::io("create", &name, error))?;
         self.copy_to(draft.path())?;
         File::open(draft.path()).map_err(|error| StoreError::io("open", draft.path(), error))
     }
