@@ -4,7 +4,7 @@ use std::fs::File;
 use std::io::{self, Read};
 use std::path::{Path, PathBuf};
 
-use ignore::gitignore::{Gitignore, gitconfig_excludes_path};
+use ignore::gitignore::{Gitignore, GitignoreBuilder, gitconfig_excludes_path};
 
 use super::ScanError;
 
@@ -23,14 +23,19 @@ pub(super) fn read(repository: &Path) -> Result<Gitignore, ScanError> {
     ];
     let mut rules = super::ignore_file::build_patterns(repository);
     for file in files.into_iter().flatten() {
-        for line in read_text(&file)?.lines() {
-            // As in git, an invalid pattern matches nothing.
-            let _invalid = rules.add_line(None, &super::normal_form::compose(line));
-        }
+        add_patterns(&mut rules, &read_text(&file)?);
     }
     rules.build().map_err(|error| {
         ScanError::io("apply git's exclude files of", repository, "", io::Error::other(error))
     })
+}
+
+/// Adds the patterns of one of git's files. As in git, a byte order mark is skipped, and an invalid pattern matches
+/// nothing.
+pub(super) fn add_patterns(rules: &mut GitignoreBuilder, text: &str) {
+    for line in text.trim_start_matches('\u{feff}').lines() {
+        let _invalid = rules.add_line(None, &super::normal_form::compose(line));
+    }
 }
 
 /// Returns the git folder that holds the configuration of `repository`. In a linked work tree or a submodule, `.git` is

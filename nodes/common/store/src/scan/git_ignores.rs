@@ -3,6 +3,9 @@
 //! In a repository, git itself is run, so tracked files, `info/exclude` and the user's own excludes are taken into
 //! account. Where git gives no result, the `.gitignore` files of subfolders and of the enclosing repository are
 //! applied. If git has failed, its exclude files are applied too.
+//!
+//! The `ignore` crate matches the patterns. Its walker is not used, because it leaves out tracked files that match a
+//! rule, and compares names without composing their accents.
 
 use std::cell::RefCell;
 use std::collections::{HashMap, HashSet};
@@ -13,7 +16,7 @@ use std::sync::Arc;
 use ignore::gitignore::Gitignore;
 
 use super::git_status::{GitStatus, describe_timeout};
-use super::normal_form::{compose, compose_path};
+use super::normal_form::compose_path;
 use super::{ScanError, git_excludes};
 
 pub(super) struct GitIgnores {
@@ -90,9 +93,7 @@ impl GitIgnores {
         // As in git, an unreadable file or an invalid pattern matches nothing.
         let mut patterns = super::ignore_file::build_patterns(folder);
         let text = std::fs::read(folder.join(".gitignore")).unwrap_or_default();
-        for line in String::from_utf8_lossy(&text).trim_start_matches('\u{feff}').lines() {
-            let _invalid = patterns.add_line(None, &compose(line));
-        }
+        git_excludes::add_patterns(&mut patterns, &String::from_utf8_lossy(&text));
         let patterns = patterns.build().unwrap_or_else(|_| Gitignore::empty());
         // Disregard an enclosing repository that ignores everything, such as one in a home directory: it is unrelated
         // to the scanned directory.
