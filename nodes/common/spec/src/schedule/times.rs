@@ -3,8 +3,9 @@
 
 use std::collections::BTreeSet;
 
-use time::format_description::well_known::Rfc3339;
-use time::{Date, OffsetDateTime, UtcOffset};
+use jiff::Timestamp;
+use jiff::civil::Date;
+use jiff::tz::Offset;
 
 use super::trigger::{CalendarPattern, Frequency, Trigger};
 use super::zone::DAY;
@@ -72,11 +73,7 @@ impl Trigger {
 
     /// Formats `time` in RFC 3339, with the offset that the trigger's zone has at that time.
     pub fn local_text(&self, time: i64) -> String {
-        let offset = UtcOffset::from_whole_seconds(self.zone.offset(time) as i32).ok();
-        let local = || {
-            OffsetDateTime::from_unix_timestamp(time).ok()?.checked_to_offset(offset?)?.format(&Rfc3339).ok()
-        };
-        local().unwrap_or_else(|| time.to_string())
+        self.zone.format_rfc3339(time)
     }
 
     /// Returns the times after `after` that match the calendar pattern, in order. `first` is the local time from which
@@ -103,15 +100,16 @@ impl Trigger {
     /// Returns whether the trigger has times on `day`, or `None` for a day beyond the calendar. Both arguments are days
     /// since 1970.
     fn has_day(&self, day: i64, first_day: i64) -> Option<bool> {
-        let date_of =
-            |day: i64| OffsetDateTime::from_unix_timestamp(day * DAY).ok().map(OffsetDateTime::date);
+        let date_of = |day: i64| {
+            Timestamp::from_second(day * DAY).ok().map(|time| Offset::UTC.to_datetime(time).date())
+        };
         let date = date_of(day)?;
         let first = date_of(first_day)?;
         let CalendarPattern { week_days, month_days, months, .. } = &self.pattern;
-        let month = |date: Date| i64::from(date.year()) * 12 + date.month() as i64;
+        let month = |date: Date| i64::from(date.year()) * 12 + i64::from(date.month());
         // Weeks start on Monday, and day 0 (1970-01-01) was a Thursday.
         let week = |day: i64| (day + 3).div_euclid(7);
-        let length = date.month().length(date.year());
+        let length = date.days_in_month();
         let (periods, is_default_day) = match self.frequency {
             Frequency::Minute | Frequency::Hour => (0, true),
             Frequency::Day => (day - first_day, true),
@@ -123,8 +121,8 @@ impl Trigger {
         Some(
             periods % self.interval == 0
                 && (is_default_day || !week_days.is_empty() || !month_days.is_empty())
-                && has(months, date.month() as i64)
-                && has(week_days, date.weekday().number_days_from_sunday().into())
+                && has(months, i64::from(date.month()))
+                && has(week_days, date.weekday().to_sunday_zero_offset().into())
                 && (has(month_days, of_month) || has(month_days, of_month - i64::from(length) - 1)),
         )
     }

@@ -1,9 +1,16 @@
 //! Parses durations such as `1h30m`, and reads and writes ISO 8601 durations.
 
+use jiff::fmt::temporal::SpanParser;
+use jiff::{Span, SpanRelativeTo};
+
+/// The most days that a [`Span`] can have, about 20,000 years.
+const MAX_DAYS: u64 = 7_304_484;
 /// The units with their length in seconds, the longest first.
 const UNITS: [(char, u64); 5] = [('w', 604_800), ('d', 86_400), ('h', 3_600), ('m', 60), ('s', 1)];
 
 /// Parses a duration such as `90s`, `45m`, `45min`, `1.5h`, `1d`, `2w` or `1h30m` into seconds; a bare number is seconds.
+///
+/// jiff's parser is not used, because it refuses fractions of days, as in `1.5d`.
 pub fn parse_duration(text: &str) -> Option<u64> {
     let text = text.trim();
     if let Ok(number) = text.parse() {
@@ -34,25 +41,9 @@ pub fn parse_duration(text: &str) -> Option<u64> {
 
 /// Formats `seconds` as an ISO 8601 duration of days, hours, minutes and seconds: `PT15M`, `P1DT1H1M1S`, `PT0S`.
 pub fn iso8601(seconds: u64) -> String {
-    let days = seconds / 86_400;
-    let rest = seconds % 86_400;
-    let parts = [(rest / 3_600, 'H'), (rest / 60 % 60, 'M'), (rest % 60, 'S')];
-    let mut text = "P".to_owned();
-    if days > 0 {
-        text.push_str(&format!("{days}D"));
-    }
-    if rest > 0 || days == 0 {
-        text.push('T');
-    }
-    for (count, unit) in parts {
-        if count > 0 {
-            text.push_str(&format!("{count}{unit}"));
-        }
-    }
-    if seconds == 0 {
-        text.push_str("0S");
-    }
-    text
+    let days = (seconds / 86_400).min(MAX_DAYS).cast_signed();
+    let rest = (seconds % 86_400).cast_signed();
+    Span::new().days(days).hours(rest / 3_600).minutes(rest / 60 % 60).seconds(rest % 60).to_string()
 }
 
 /// Parses an ISO 8601 duration of days, hours, minutes and seconds into seconds, rounded up.
@@ -61,22 +52,8 @@ pub fn parse_iso8601(text: &str) -> Option<u64> {
 }
 
 pub(crate) fn iso8601_millis(text: &str) -> Option<u64> {
-    let rest = text.strip_prefix('P').filter(|rest| rest.ends_with(['D', 'H', 'M', 'S']))?.to_lowercase();
-    let (days, time) = rest.split_once('t').unwrap_or((&rest, ""));
-    let mut seconds = 0.0;
-    for (mut rest, units) in [(days, &UNITS[1..2]), (time, &UNITS[2..])] {
-        for (unit, factor) in units {
-            if let Some((count, after)) = rest.split_once(*unit) {
-                seconds +=
-                    count.parse::<f64>().ok().filter(|count| (0.0..1e12).contains(count))? * *factor as f64;
-                rest = after;
-            }
-        }
-        if !rest.is_empty() {
-            return None;
-        }
-    }
-    Some((seconds * 1000.0).round() as u64)
+    let span = SpanParser::new().parse_span(text).ok()?;
+    span.to_duration(SpanRelativeTo::days_are_24_hours()).ok()?.as_millis().try_into().ok()
 }
 
 #[cfg(test)]
@@ -96,6 +73,7 @@ mod tests {
             ("", None),
             ("m", None),
             ("1.5h", Some(5_400)),
+            ("1.5d", Some(129_600)),
             ("1.5s", None),
             ("1.5.0h", None),
             ("30m1h", None),

@@ -2,15 +2,17 @@
 
 use std::path::Path;
 
+use jiff::SignedDuration;
+use jiff::civil::{Date, DateTime};
 use tidegate_os::env_vars;
 use tidegate_types::time::WallMicros;
-use time::format_description::well_known::Iso8601;
-use time::{Date, Month, OffsetDateTime};
 
 use super::duration::parse_duration;
+use super::moment::IsoTime;
 use crate::reader::tree::shorten;
 use crate::schedule::zone::{DAY, Zone};
 
+pub(super) const EPOCH: DateTime = DateTime::constant(1970, 1, 1, 0, 0, 0, 0);
 /// The last second that can be formatted in every zone, late in the year 9999.
 const MAX_SECONDS: i64 = 253_402_000_000;
 const WEEKDAYS: [&str; 7] = ["monday", "tuesday", "wednesday", "thursday", "friday", "saturday", "sunday"];
@@ -68,11 +70,8 @@ impl NamedZone {
     /// # Errors
     /// The zone is given by rules or by a file, and not by a known name.
     pub fn find_local() -> Result<NamedZone, LocalTimeError> {
-        #[cfg(windows)]
-        if std::env::var_os(env_vars::TZ).is_none() {
-            return NamedZone::find(
-                &iana_time_zone::get_timezone().map_err(|_| LocalTimeError::UnnamedZone)?,
-            );
+        if cfg!(windows) && std::env::var_os(env_vars::TZ).is_none() {
+            return NamedZone::find(&Zone::find_system_name().ok_or(LocalTimeError::UnnamedZone)?);
         }
         let setting = std::env::var(env_vars::TZ).unwrap_or_else(|_| "/etc/localtime".to_owned());
         let setting = setting.trim_start_matches(':');
@@ -153,20 +152,18 @@ impl NamedZone {
     /// Formats a time with its weekday and zone, as in `Fri 2027-01-08 09:00 CET`.
     pub fn format_time(&self, time: WallMicros) -> String {
         let local = self.to_local(to_seconds(time));
-        let weekday = to_calendar(local).weekday().to_string();
-        format!("{weekday:.3} {} {}", format_clock(local), self.rules.find_abbreviation(to_seconds(time)))
+        let weekday = to_calendar(local).strftime("%a");
+        format!("{weekday} {} {}", format_clock(local), self.rules.find_abbreviation(to_seconds(time)))
     }
 
     /// Formats a time to the second and without its zone, as in `2027-01-08T09:00:00`.
     pub fn format_seconds(&self, time: WallMicros) -> String {
-        let time = to_calendar(self.to_local(to_seconds(time)));
-        format!("{}T{:02}:{:02}:{:02}", time.date(), time.hour(), time.minute(), time.second())
+        to_calendar(self.to_local(to_seconds(time))).to_string()
     }
 
     /// Formats a time for use in a name, as in `20270108-0900`.
     pub fn format_compact(&self, time: WallMicros) -> String {
-        let local = self.to_local(to_seconds(time));
-        format_clock(local - local.rem_euclid(60)).replace(['-', ':'], "").replace(' ', "-")
+        to_calendar(self.to_local(to_seconds(time))).strftime("%Y%m%d-%H%M").to_string()
     }
 }
 
@@ -178,15 +175,14 @@ pub(crate) fn to_wall(seconds: i64) -> WallMicros {
     WallMicros(seconds.clamp(0, MAX_SECONDS) as u64 * 1_000_000)
 }
 
-pub(crate) fn to_calendar(local: i64) -> OffsetDateTime {
-    OffsetDateTime::from_unix_timestamp(local).unwrap_or(OffsetDateTime::UNIX_EPOCH)
+pub(crate) fn to_calendar(local: i64) -> DateTime {
+    EPOCH.saturating_add(SignedDuration::from_secs(local))
 }
 
 /// Formats a local time as `2027-01-08 09:00`, with seconds unless they are zero.
 pub(crate) fn format_clock(local: i64) -> String {
     let time = to_calendar(local);
-    let seconds = if time.second() == 0 { String::new() } else { format!(":{:02}", time.second()) };
-    format!("{} {:02}:{:02}{seconds}", time.date(), time.hour(), time.minute())
+    time.strftime(if time.second() == 0 { "%F %H:%M" } else { "%F %T" }).to_string()
 }
 
 fn format_offset(seconds: i64) -> String {
@@ -196,8 +192,7 @@ fn format_offset(seconds: i64) -> String {
 
 /// Parses a date and time that has its offset from UTC, and so needs no zone.
 pub(crate) fn parse_with_offset(text: &str) -> Option<i64> {
-    let time = OffsetDateTime::parse(&text.trim().replacen(' ', "T", 1), &Iso8601::PARSING);
-    time.ok().map(OffsetDateTime::unix_timestamp)
+    IsoTime::parse(text.trim())?.to_instant()
 }
 
 /// Parses what follows `now`: nothing, `+90m`, or Slurm's `+2hours`.
@@ -237,7 +232,7 @@ fn parse_local(text: &str, now: i64, after: i64) -> Option<i64> {
 /// Returns the start of a day, and the time after which its name recurs, which is 0 for a single day.
 fn parse_day(token: &str, now: i64, after: i64) -> Option<(i64, i64)> {
     if let Some(weekday) = WEEKDAYS.iter().position(|name| token.len() >= 3 && name.starts_with(token)) {
-        let days = weekday as i64 - i64::from(to_calendar(after).weekday().number_days_from_monday());
+        let days = weekday as i64 - i64::from(to_calendar(after).weekday().to_monday_zero_offset());
         return Some((after - after.rem_euclid(DAY) + days.rem_euclid(7) * DAY, 7 * DAY));
     }
     let today = now - now.rem_euclid(DAY);
@@ -250,11 +245,9 @@ fn parse_day(token: &str, now: i64, after: i64) -> Option<(i64, i64)> {
 
 /// Returns the local time at which a date such as `2027-03-31` starts.
 pub(crate) fn parse_date(text: &str) -> Option<i64> {
-    let (year, rest) = text.split_once('-').filter(|(year, _)| year.len() == 4)?;
-    let (month, day) = rest.split_once('-')?;
-    let month = Month::try_from(month.parse::<u8>().ok()?).ok()?;
-    let date = Date::from_calendar_date(year.parse().ok()?, month, day.parse().ok()?).ok()?;
-    Some(date.midnight().assume_utc().unix_timestamp())
+    let has_full_year = text.find('-') == Some(4);
+    let date = Date::strptime("%Y-%m-%d", text).ok().filter(|_| has_full_year)?;
+    Some(date.duration_since(EPOCH.date()).as_secs())
 }
 
 /// Returns the seconds since midnight of `18:00`, `18:00:30`, `6pm` or `noon`.

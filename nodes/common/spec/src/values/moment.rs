@@ -1,28 +1,54 @@
 //! Parses dates such as `2027-03-31`, and dates with a time. A time without an offset is in UTC.
 
-use time::format_description::well_known::{Iso8601, Rfc3339};
-use time::{Date, OffsetDateTime, PrimitiveDateTime};
+use jiff::SignedDuration;
+use jiff::fmt::temporal::Pieces;
+
+use super::local_time::EPOCH;
+
+/// The first moment that RFC 3339 cannot express.
+const YEAR_10000_MICROS: u64 = 253_402_300_800_000_000;
+
+/// A date in ISO 8601, which may have a time of day, and then an offset.
+pub(crate) struct IsoTime {
+    /// The time since 1970, counted as if the offset were zero.
+    pub(crate) local: SignedDuration,
+    pub(crate) has_clock: bool,
+    /// The offset in seconds east of UTC.
+    offset: Option<i64>,
+}
+
+impl IsoTime {
+    pub(crate) fn parse(text: &str) -> Option<IsoTime> {
+        // Refuse a zone in brackets, which would otherwise be ignored.
+        let pieces = Pieces::parse(text).ok().filter(|pieces| pieces.time_zone_annotation().is_none())?;
+        Some(IsoTime {
+            local: pieces.date().to_datetime(pieces.time().unwrap_or_default()).duration_since(EPOCH),
+            has_clock: pieces.time().is_some(),
+            offset: pieces.to_numeric_offset().map(|offset| offset.seconds().into()),
+        })
+    }
+
+    /// Returns the seconds since 1970, if the time has an offset.
+    pub(crate) fn to_instant(&self) -> Option<i64> {
+        Some(self.local.as_secs() - self.offset?)
+    }
+}
 
 /// Parses a date, or a date with a time, into microseconds since 1970. A date alone means the end of that day in UTC.
 pub fn parse_moment(text: &str) -> Option<u64> {
-    parse(text, Date::next_day)
+    parse(text, SignedDuration::from_hours(24))
 }
 
 /// Parses a time like [`parse_moment`], but a date alone means the start of that day.
 pub fn parse_start(text: &str) -> Option<u64> {
-    parse(text, Some)
+    parse(text, SignedDuration::ZERO)
 }
 
-fn parse(text: &str, midnight_of: impl Fn(Date) -> Option<Date>) -> Option<u64> {
-    let moment = OffsetDateTime::parse(text, &Rfc3339)
-        .or_else(|_| OffsetDateTime::parse(text, &Iso8601::PARSING))
-        .or_else(|_| PrimitiveDateTime::parse(text, &Iso8601::PARSING).map(PrimitiveDateTime::assume_utc));
-    let moment = match moment {
-        Ok(moment) => moment,
-        // Try a plain date last, because `Date::parse` also accepts a time of day and drops it.
-        Err(_) => midnight_of(Date::parse(text, &Iso8601::DATE).ok()?)?.midnight().assume_utc(),
-    };
-    u64::try_from(moment.unix_timestamp_nanos() / 1000).ok()
+fn parse(text: &str, of_day: SignedDuration) -> Option<u64> {
+    let written = IsoTime::parse(text)?;
+    let local = if written.has_clock { written.local } else { written.local + of_day };
+    let moment = local - SignedDuration::from_secs(written.offset.unwrap_or(0));
+    u64::try_from(moment.as_micros()).ok().filter(|micros| *micros < YEAR_10000_MICROS)
 }
 
 #[cfg(test)]
@@ -36,8 +62,16 @@ mod tests {
         assert_eq!(parse_start("1970-01-01T00:00:01.5+00:00"), Some(1_500_000));
         assert_eq!(parse_moment("1970-01-01T00:00:01.5+00:00"), Some(1_500_000));
         assert_eq!(parse_moment("1970-01-01T02:00:00+01:00"), Some(3_600_000_000));
-        for wrong in ["", "tomorrow", "2027-02-30", "2027-13-01", "31.3.2027", "1969-01-01", "2027-03-31T12"]
-        {
+        assert_eq!(parse_moment("9999-12-31T23:59:59Z"), Some(253_402_300_799_000_000));
+        for wrong in [
+            "",
+            "tomorrow",
+            "2027-02-30",
+            "2027-13-01",
+            "31.3.2027",
+            "1969-01-01",
+            "2027-03-31T12:00[Asia/Tokyo]",
+        ] {
             assert_eq!(parse_moment(wrong), None, "{wrong}");
         }
     }

@@ -59,9 +59,12 @@ fn rewrite_dates(text: &str, local_now: i64) -> String {
         let numbers: Vec<u8> = parts.iter().map(|part| part.parse().ok()).collect::<Option<_>>()?;
         let (month, day, year) = match numbers[..] {
             // Without a year, use the next occurrence of the date.
-            [month, day] => {
-                (month, day, today.year() + i32::from((month, day) < (u8::from(today.month()), today.day())))
-            }
+            [month, day] => (
+                month,
+                day,
+                i32::from(today.year())
+                    + i32::from((month, day) < (today.month().cast_unsigned(), today.day().cast_unsigned())),
+            ),
             [month, day, year] => (month, day, 2000 + i32::from(year)),
             _ => return None,
         };
