@@ -5,6 +5,7 @@ pub(crate) mod attempts_end_or_are_reported;
 mod bookings;
 mod elastic;
 mod gpus;
+mod money;
 mod overdue;
 pub(crate) mod placement;
 mod planned_stops;
@@ -99,6 +100,8 @@ pub(crate) fn all() -> Vec<Box<dyn Checker>> {
         Box::new(pools::reclaims_are_entitled::ReclaimsAreEntitled),
         Box::new(placement::moves_are_justified::MovesAreJustified),
         Box::new(placement::late_runs_move::LateRunsMove::default()),
+        Box::new(money::prices_are_bounded::PricesAreBounded),
+        Box::new(money::savings_lose_no_work::SavingsLoseNoWork),
         Box::new(runs::work_is_resumed::WorkIsResumed::default()),
         Box::new(runs::work_is_counted::WorkIsCounted::default()),
         Box::new(runs::attempts_are_numbered::AttemptsAreNumbered::default()),

@@ -115,6 +115,10 @@ marks! {
     /// if they draw no duration in any pool, which is rare in a simulation.
     LatestStartBesideUnknownEnds = "a checked forecast depended on runs of unknown duration", false;
     Postponed = "a run that was ahead of its deadline went back to low-priority VMs", false;
+    StartedOnOtherOffer = "a serverless run started on a paid VM of another offer", true;
+    LeftSpot = "a serverless run took a dedicated VM in place of a low-priority one", true;
+    ReturnedToSpot = "a run returned to low-priority VMs at a save", true;
+    Merged = "a run left a half-empty VM at a save", true;
     Reclaimed = "lent quota was taken back", true;
     ReclaimJudged = "both sides of a reclaim were checked", true;
     /// A node was drained for an account with a smaller share.

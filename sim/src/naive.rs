@@ -9,6 +9,7 @@ pub(crate) mod elastic;
 pub(crate) mod gpus;
 pub(crate) mod machines;
 pub(crate) mod node;
+pub(crate) mod offers;
 pub(crate) mod quota;
 pub(crate) mod restrictions;
 pub(crate) mod run_quota;

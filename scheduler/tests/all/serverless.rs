@@ -1,4 +1,9 @@
-//! Pools that are created for runs without a pool.
+//! Runs that name no pool: the pools that are created for them, their offers, and their moves to cheaper VMs.
+
+mod choosing;
+mod savings;
+mod sharing;
+mod support;
 
 use crate::manual_cluster::{ManualCluster, limit, pool, run, select, vcpu};
 use tidegate_scheduler::command::{AccountTerms, ClientCommand, RentalCommand, Scheduling, Submit};

@@ -94,6 +94,33 @@ fn an_upgrade_marks_pools_and_schedules_until_they_are_applied_again() {
 }
 
 #[test]
+fn an_upgrade_gives_serverless_runs_the_offers_of_their_pools() {
+    use tidegate_scheduler::ids::RunId;
+    use tidegate_scheduler::policy::Serverless;
+    use tidegate_scheduler::resources::Tier;
+
+    let mut state = State::founded(&[1]);
+    report_version(&mut state, 1, 8);
+    apply(&mut state, Command::Plan(PlanCommand::RaiseVersion { to: 7 }));
+    let mut submit = run("waits", 1, vcpu(2));
+    let sizes = [2, 4].map(|vcpu| pool("", vcpu, 0, 1).size);
+    submit.scheduling.serverless = Some(Box::new(Serverless::new(Tier::Dedicated, "local", sizes.to_vec())));
+    apply(&mut state, Command::Client { key: None, command: ClientCommand::Submit(Box::new(submit)) });
+
+    let list_pools =
+        |state: &State| Vec::from_iter(state.pools().map(|(_, pool)| pool.settings.name.clone()));
+    let (pools, home) = (list_pools(&state), state.run(RunId(1)).unwrap().pool);
+    assert_eq!(state.pool(home).unwrap().settings.policy.fallbacks, pools[1..]);
+    assert_eq!((pools.len(), state.list_offers(RunId(1))), (2, &[][..]));
+
+    apply(&mut state, Command::Plan(PlanCommand::RaiseVersion { to: 8 }));
+    let offers = state.list_offers(RunId(1)).iter().map(|offer| state.offer(*offer).unwrap().size.clone());
+    assert_eq!(Vec::from_iter(offers), sizes);
+    assert_eq!((list_pools(&state), state.run(RunId(1)).unwrap().pool), (pools, home));
+    assert!(state.pools().all(|(_, pool)| pool.offer.is_some() && pool.settings.policy.fallbacks.is_empty()));
+}
+
+#[test]
 fn an_eviction_with_notice_counts_once_since_machine_version_2() {
     let evictions = |mut state: State| {
         let node = NodeId(1);

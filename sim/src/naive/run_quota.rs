@@ -78,7 +78,9 @@ pub(crate) fn group_attempts(state: &State) -> Vec<AttemptGroup<'_>> {
     let mut groups = BTreeMap::new();
     for (fence, attempt) in state.attempts() {
         let id = attempt.slot.run;
-        let Some((run, pool)) = state.run(id).and_then(|run| Some((run, state.pool(run.pool)?))) else {
+        let Some((run, pool)) =
+            state.run(id).zip(state.node(attempt.node).and_then(|node| state.pool(node.pool)))
+        else {
             continue;
         };
         let group = groups.entry((id, (!is_gang(run)).then_some(fence))).or_insert_with(|| AttemptGroup {

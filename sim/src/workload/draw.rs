@@ -9,6 +9,7 @@ mod lending;
 mod machine_choices;
 mod machines;
 mod people;
+mod savings;
 pub(super) mod shared_nodes;
 pub(super) mod stalls;
 
@@ -49,6 +50,7 @@ pub fn plan(seed: u64, mix: &WorkloadMix, span: Micros) -> Vec<PlannedRequest> {
     planned.extend(lending::draw(seed, mix, span));
     planned.extend(stalls::draw(seed, mix, span));
     planned.extend(fallbacks::draw(seed, mix, span));
+    planned.extend(savings::draw(seed, mix, span));
     planned.extend(elastic::draw(seed, mix, span));
     planned.extend(lab_features::add(seed, mix, span, shared_nodes::draw(seed, mix, span)));
     machine_choices::add(seed, &mut planned);
@@ -421,11 +423,13 @@ impl Draw<'_> {
     }
 }
 
-/// Returns the settings of run `number`, which belongs to person `owner`. Four runs in a row have the same owner, and
-/// every seventh run is kept.
+/// Returns the settings of run `number`, which belongs to person `owner`. Four runs in a row have the same owner. Two in
+/// three say that they resume, every fifth waits only briefly for a low-priority VM, and every seventh is kept.
 fn settings(owner: u64, number: u64) -> JobSettings {
     let mut settings = JobSettings::default();
     settings.owner = Some(format!("person-{owner}"));
+    settings.resumes = (!number.is_multiple_of(3)).then_some(true);
+    settings.dedicated_after_time = number.is_multiple_of(5).then_some(Millis::seconds(20));
     settings.keep_until = number.is_multiple_of(7).then_some(WallMicros(u64::MAX));
     settings
 }

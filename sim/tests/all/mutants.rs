@@ -99,6 +99,18 @@ fn each_reservation_and_move_mutant_is_caught_by_its_checker() {
     );
 }
 
+#[test]
+fn each_money_mutant_is_caught_by_its_checker() {
+    assert_found_by(
+        &[
+            (Mutant::IgnorePriceBound, "prices are bounded", 1),
+            (Mutant::ReturnAnyTime, "savings lose no work", 1),
+            (Mutant::MergeAnyTime, "savings lose no work", 1),
+        ],
+        |_, mutant| with(mutant),
+    );
+}
+
 /// Leaves out the pools and runs that have nothing to do with machines or elastic runs, which take most of a simulation's time.
 fn keep_machines(seed: u64, mutant: Mutant) -> SimulationOptions {
     let is_kept = |pool: &str| ["lab", "servers", "gpu-servers", "gpu-vms", "elastic"].contains(&pool);

@@ -129,6 +129,8 @@ pub(crate) enum Urgency {
     None,
     /// The run takes one unless a low-priority VM is coming.
     Behind,
+    /// A low-priority VM that is not booting yet would be too late.
+    Tight,
     /// Booting nodes may go to other runs, so a run with no slack before its deadline does not wait for them.
     Last,
 }
@@ -153,11 +155,23 @@ pub(crate) fn find_urgency(
     let Some(deadline) = move_time(pools).and_then(|change| deadline(run, change)) else { return urgency };
     let done = worked(run);
     let passed = input.now.since(run.queued);
-    if !deadline.is_behind(done, passed) || mutants::is(Mutant::MissDeadline) {
-        plan.look_again_at(run.queued.after(deadline.behind_after(done)).after(Millis(1)));
+    let boot_time = input.state.pool(run.pool).map_or(Millis(0), Pool::usual_boot_time);
+    if mutants::is(Mutant::MissDeadline) {
         return urgency;
     }
-    if deadline.is_last(done, passed) { Urgency::Last } else { Urgency::Behind }
+    if deadline.is_behind(done, passed) {
+        urgency = Urgency::Behind;
+    } else {
+        plan.look_again_at(run.queued.after(deadline.behind_after(done)).after(Millis(1)));
+    }
+
+    if deadline.is_last(done, passed) {
+        Urgency::Last
+    } else if urgency == Urgency::Behind && deadline.is_last(done, passed.after(boot_time)) {
+        Urgency::Tight
+    } else {
+        urgency
+    }
 }
 
 /// Moves a run that waits for a low-priority VM to a dedicated pool, once its urgency calls for that.

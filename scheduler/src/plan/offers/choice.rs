@@ -46,29 +46,39 @@ pub(super) struct RentalOption<'a> {
     pub(super) cost: u64,
 }
 
-/// Returns the tiers that the waiting run `id` may use now, in order of preference.
-pub(super) fn list_tiers(input: &PlanInput<'_>, id: RunId, run: &Run, plan: &mut Plan) -> &'static [Tier] {
+/// The tiers that a waiting run may use now.
+#[derive(Clone, Copy)]
+pub(super) struct TierChoice {
+    /// The tiers in order of preference.
+    pub(super) tiers: &'static [Tier],
+    /// Whether the run waits for a low-priority VM that is already booting for it.
+    pub(super) awaits_spot: bool,
+}
+
+pub(super) fn choose_tiers(input: &PlanInput<'_>, id: RunId, run: &Run, plan: &mut Plan) -> TierChoice {
+    use Tier::{Dedicated, LowPriority};
     let state = input.state;
     let asked = match state.list_offers(id).first() {
         Some(offer) => state.offer(*offer).map(|offer| offer.tier),
         None => state.pool(run.pool).map(|pool| pool.settings.tier),
     };
-    if asked != Some(Tier::LowPriority) {
-        return &[Tier::Dedicated];
-    }
+    let may_leave = run.is_tired() || run.is_timed() || state.find_spot_patience(id).is_some();
 
-    let has_time = state.find_spot_patience(id).is_some();
-    if !(run.is_tired() || run.is_timed() || has_time) || !state.has_offer_of(id, Tier::Dedicated) {
-        return &[Tier::LowPriority];
-    }
-    if run.is_tired() {
-        return &[Tier::Dedicated];
-    }
-    match find_urgency(input, (id, run), &state.list_offer_pools(id), plan) {
-        Urgency::None => &[Tier::LowPriority],
-        Urgency::Behind => &[Tier::LowPriority, Tier::Dedicated],
-        Urgency::Last => &[Tier::Dedicated, Tier::LowPriority],
-    }
+    let (tiers, awaits_spot): (&[Tier], bool) = if asked != Some(LowPriority) {
+        (&[Dedicated], false)
+    } else if !may_leave || !state.has_offer_of(id, Dedicated) {
+        (&[LowPriority], true)
+    } else if run.is_tired() {
+        (&[Dedicated], false)
+    } else {
+        match find_urgency(input, (id, run), &state.list_offer_pools(id), plan) {
+            Urgency::None => (&[LowPriority], true),
+            Urgency::Behind => (&[LowPriority, Dedicated], true),
+            Urgency::Tight => (&[Dedicated, LowPriority], true),
+            Urgency::Last => (&[Dedicated, LowPriority], false),
+        }
+    };
+    TierChoice { tiers, awaits_spot }
 }
 
 /// The offers of one waiting run.

@@ -1,6 +1,6 @@
 //! Finds out why a serverless run gets no VM of its other offers, and what a higher bound on its price would change.
 
-use super::choice::{RunChoice, list_tiers};
+use super::choice::{RunChoice, choose_tiers};
 use super::market::Market;
 use super::order::find_owner;
 use crate::ids::{PoolId, RunId};
@@ -48,7 +48,7 @@ pub(crate) fn find_offer_obstacles(
     let mut market = Market::new(input, index.nodes(), owner);
     let members = u64::from(run.members());
     let choice = RunChoice::new(input, &mut market, (id, run), u64::from(run.startable()).max(1));
-    let tiers = list_tiers(input, id, run, &mut Plan::default());
+    let tiers = choose_tiers(input, id, run, &mut Plan::default()).tiers;
     let options = Vec::from_iter(tiers.iter().flat_map(|tier| choice.list_options(*tier)));
 
     let earlier = plan.kept_rentals.iter().take_while(|kept| kept.run != id);

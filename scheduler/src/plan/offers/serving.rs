@@ -372,7 +372,14 @@ impl<'a, 'p> QueueServer<'a, 'p> {
     /// Requests VMs beyond the free quota, for which [`grant`](crate::plan::quota::grant) may take nodes from other owners.
     fn ask_for_lent_quota(&mut self, choice: &RunChoice<'_>, option: &RentalOption<'_>) {
         let offer = &option.offer;
-        if self.market.count_within_quota(self.input.state.quota(), offer) > 0 {
+        let state = self.input.state;
+
+        // A pool whose nodes give way would get their quota, so it should rather keep them.
+        let gives_way =
+            |id| state.node(id).is_some_and(|node| node.gives_way() && Some(node.pool) == offer.pool_id);
+        if self.market.count_within_quota(state.quota(), offer) > 0
+            || self.nodes.leaving_nodes().any(gives_way)
+        {
             return;
         }
         if offer.pool_id.is_none() {

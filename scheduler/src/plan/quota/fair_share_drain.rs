@@ -11,6 +11,7 @@ use crate::command::PlanCommand;
 use crate::ids::{NodeId, PoolId};
 use crate::index::Index;
 use crate::mutants::{self, Mutant};
+use crate::plan::offers::QueueOwner;
 use crate::plan::pass::{Plan, PlanInput};
 use crate::plan::scaling::node_request::NodeRequest;
 use crate::plan::scaling::scale::min_nodes;
@@ -210,6 +211,12 @@ struct DrainSearch<'a> {
 }
 
 impl<'a> DrainSearch<'a> {
+    /// Returns whether `pool` and the requester serve one serverless queue, whose order decides between them.
+    fn shares_queue_with(&self, pool: &Pool) -> bool {
+        let owner = self.input.state.pool(self.request.pool).and_then(QueueOwner::of_pool);
+        owner.is_some() && owner == QueueOwner::of_pool(pool)
+    }
+
     /// Takes up to `max` nodes from `donors`, pool by pool, and puts all of them back if they do not free enough quota.
     /// Returns `true` if they do.
     fn find_nodes(
@@ -236,6 +243,7 @@ impl<'a> DrainSearch<'a> {
             // If a quota account cannot spare a node in one pool, it cannot spare one in its other pools either.
             let scope = self.refusal_scope(donor.pool.0, &account);
             let is_candidate = donor.pool.0 != self.request.pool
+                && !self.shares_queue_with(pool)
                 && (donor.idle > 0 || !refused.contains(&scope))
                 && (donor.idle > 0 || !reserved_for.contains(&account))
                 && takes_from(&mut self.projected.later, pool, &self.request.account, self.now);

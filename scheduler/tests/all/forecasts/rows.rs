@@ -83,7 +83,7 @@ fn serverless_pools_are_deleted_once_their_runs_are_removed() {
     };
     let pools = |cloud: &ForecastCloud| cloud.world.core.state().pools().count();
     cloud.submit(submit("first", Tier::LowPriority), 60);
-    assert_eq!(pools(&cloud), 2, "one for each tier");
+    assert_eq!(pools(&cloud), 1, "an offer gets its pool when a VM of it is wanted");
     cloud.seconds(3600);
     cloud.submit(submit("second", Tier::Dedicated), 60);
     // Ended runs are kept for 30 days, and can be retried until then.

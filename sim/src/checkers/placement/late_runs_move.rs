@@ -3,6 +3,7 @@
 
 use crate::checkers::{AppliedEntry, Checker};
 use crate::coverage::Coverage;
+use crate::naive::offers::is_serverless;
 use crate::naive::run_quota::NaiveRunQuota;
 use crate::naive::runs::{requestable_nodes, startable};
 use std::collections::BTreeMap;
@@ -30,6 +31,14 @@ fn is_late(run: &Run, now: Millis) -> bool {
     startable(run) > 0 && deadline.is_some_and(|deadline| run.queued.after(deadline) < now)
 }
 
+/// Returns `true` if the VMs of `pool` are as large as those of `from`, and neither their price nor their GPUs far exceed them.
+fn is_alike(pool: &Pool, from: &Pool) -> bool {
+    let [new, old] = [pool, from].map(|pool| &pool.settings.size);
+    new.capacity.fits(&old.capacity)
+        && new.capacity.gpu_milli <= 2 * old.capacity.gpu_milli
+        && new.hourly_price_micros <= 2 * old.hourly_price_micros
+}
+
 /// Returns `true` if `pool` is a dedicated pool that could take `run`: no run waits for it, and it can request a node
 /// for each element of `run`.
 fn is_free_for(state: &State, run: &Run, id: PoolId, pool: &Pool, now: Millis) -> bool {
@@ -37,7 +46,7 @@ fn is_free_for(state: &State, run: &Run, id: PoolId, pool: &Pool, now: Millis) -
     pool.settings.tier == Tier::Dedicated
         && pool.workspace == run.workspace
         && !has_failed
-        && state.pool(run.pool).is_some_and(|from| pool.capacity().fits(from.capacity()))
+        && state.pool(run.pool).is_some_and(|from| is_alike(pool, from))
         && !state.runs().iter().any(|(_, other)| other.pool == id && startable(other) > 0)
         && requestable_nodes(state, id, now) >= run.elements.count()
 }
@@ -51,6 +60,7 @@ fn late(state: &State, now: Millis) -> BTreeMap<RunId, PoolId> {
     let admits = |run: RunId, id: PoolId, pool: &Pool| {
         let may_use = |team| state.check_team(state.owner(run), &pool.settings.workspace, Some(team)).is_ok();
         state.pool_options(id).rules.is_empty()
+            && (!is_serverless(state, run) || state.is_offered_to(run, pool))
             && pool.settings.team.as_deref().is_none_or(may_use)
             && !NaiveRunQuota::for_pass(state, state.moment()).forbids(state, run, pool)
     };

@@ -29,12 +29,14 @@ fn was_evicted_too_often(run: &Run, max: u16) -> bool {
     (0..run.elements.count()).any(|element| evicted(element) >= max)
 }
 
-/// Returns `true` if `run` may move for reasons other than a shortage of nodes: it has a deadline, or was evicted too
-/// often.
-fn chooses_tier(run: &Run) -> bool {
-    run.terms.as_ref().is_some_and(|extras| {
-        extras.deadline.is_some() || extras.dedicated_after.is_some_and(|max| was_evicted_too_often(run, max))
-    })
+/// Returns `true` if `run` may move for reasons other than a shortage of nodes: it has a deadline, waits only so long
+/// for a low-priority VM, or was evicted too often.
+fn chooses_tier(state: &State, id: RunId, run: &Run) -> bool {
+    state.settings(id).is_some_and(|settings| settings.dedicated_after_time.is_some())
+        || run.terms.as_ref().is_some_and(|extras| {
+            extras.deadline.is_some()
+                || extras.dedicated_after.is_some_and(|max| was_evicted_too_often(run, max))
+        })
 }
 
 /// Counts the nodes of `pool` that are on their way or can be requested.
@@ -46,7 +48,7 @@ fn count_new_nodes(state: &State, pool: PoolId, now: Millis) -> u32 {
 /// Returns `true` if run `id` would be leaving a pool in which it could start on the nodes that are on their way or can
 /// be requested, without another reason to move.
 fn leaves_nodes(state: &State, id: RunId, silent: &BTreeSet<NodeId>, now: Millis) -> bool {
-    let Some(run) = state.run(id).filter(|run| !chooses_tier(run)) else { return false };
+    let Some(run) = state.run(id).filter(|run| !chooses_tier(state, id, run)) else { return false };
     let new_nodes = count_new_nodes(state, run.pool, now);
     let has_quota = |pool| !NaiveRunQuota::for_pass(state, state.moment()).forbids(state, id, pool);
     runs::startable(run) > 0
@@ -120,6 +122,12 @@ fn exceeds_limits(state: &State, id: RunId, run: &Run, pool: PoolId) -> bool {
 fn find_fault(at: &AppliedEntry<'_>, id: RunId, to: PoolId) -> Option<&'static str> {
     let (before, now, silent) = (at.before, at.after.now(), at.silent?);
     let run = before.run(id)?;
+
+    // A serverless run is at home in the pools of all its offers.
+    if before.is_offered_to(id, before.pool(to)?) {
+        return None;
+    }
+
     // Also use the state after the entry, because a budget may have run out or been renewed since the previous entry.
     let is_open = requestable_nodes(at.after, run.pool, now) > 0;
     // The entry's own starts may have taken the run's quota, or the ready nodes that a gang needs beside the new ones.
@@ -136,7 +144,7 @@ fn find_fault(at: &AppliedEntry<'_>, id: RunId, to: PoolId) -> Option<&'static s
     let keeps_team = at.after.run(id).is_none() || before.charged_team(id) == at.after.charged_team(id);
     if is_open && has_room && leaves_nodes(before, id, silent, now) && !starts_at_home {
         Some("its pool can get nodes")
-    } else if !chooses_tier(run) && !is_due(before, id, run, to, now) {
+    } else if !chooses_tier(before, id, run) && !is_due(before, id, run, to, now) {
         Some("that is no fallback whose delay has passed")
     } else if !fits(before, id, to, silent, new_nodes) {
         Some("it cannot start there")

@@ -6,16 +6,29 @@ use crate::checkers::{AppliedEntry, Checker};
 use crate::coverage::Coverage;
 use crate::naive::demand::NaiveDemand;
 use crate::naive::elastic::may_gather;
+use crate::naive::offers::{find_cheapest, is_serverless};
 use crate::naive::restrictions::has_unconfined_machine;
 use crate::naive::runs;
 use crate::naive::shares::NaiveLane;
 use std::collections::BTreeMap;
+use tidegate_scheduler::State;
 use tidegate_scheduler::command::QueueOrder;
 use tidegate_scheduler::event::What;
 use tidegate_scheduler::ids::RunId;
 use tidegate_scheduler::policy::Backfill;
+use tidegate_scheduler::resources::Tier;
 
 pub(crate) struct OrderIsKept;
+
+/// Returns whether two runs may use the same VMs. One that may leave low-priority VMs can pass another that may not.
+fn has_same_offers(state: &State, one: RunId, other: RunId) -> bool {
+    let has_both_tiers = |id: RunId| {
+        [Tier::Dedicated, Tier::LowPriority].iter().all(|tier| find_cheapest(state, id, *tier).is_some())
+    };
+    let is_equal = state.list_offers(one) == state.list_offers(other) && !has_both_tiers(one);
+    is_equal
+        && (!is_serverless(state, one) || state.is_known_to_resume(one) == state.is_known_to_resume(other))
+}
 
 impl Checker for OrderIsKept {
     fn check_entry(&mut self, at: &AppliedEntry<'_>, _: &mut Coverage, problems: &mut Vec<String>) {
@@ -48,6 +61,7 @@ impl Checker for OrderIsKept {
                     && !has_claim(*other)
                     && at.after.run(*other).is_some_and(|now| now.pool == run.pool)
                     && NaiveDemand::of(entry) == NaiveDemand::of(run)
+                    && has_same_offers(at.before, *other, *id)
                     && (is_one_queue
                         || NaiveLane::of(at.before, *other, entry) == NaiveLane::of(at.before, *id, run))
                     && runs::queue_position(of, *other, entry) < runs::queue_position(of, *id, run)

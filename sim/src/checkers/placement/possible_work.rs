@@ -9,6 +9,7 @@ use crate::naive::capacity::{NodeCounts, hosted, open};
 use crate::naive::constraints::{NaiveConstraints, is_constrained};
 use crate::naive::demand::{NaiveDemand, PassContext};
 use crate::naive::elastic::count_kept_nodes;
+use crate::naive::offers::{count_returning, find_asked_tier, find_cheapest, has_quota_for};
 use crate::naive::quota::{NaiveQuota, over_quota};
 use crate::naive::restrictions::is_restricted;
 use crate::naive::run_quota::NaiveRunQuota;
@@ -18,7 +19,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use tidegate_scheduler::State;
 use tidegate_scheduler::ids::{NodeId, PoolId, RunId};
 use tidegate_scheduler::policy::Backfill;
-use tidegate_scheduler::resources::{Need, Resources};
+use tidegate_scheduler::resources::{Need, Resources, Tier};
 use tidegate_scheduler::state::nodes::{Node, NodePhase};
 use tidegate_scheduler::state::pools::Pool;
 use tidegate_scheduler::state::quota::Now;
@@ -166,6 +167,11 @@ fn count_missing_nodes(
     (each > 0).then(|| u64::from(NaiveDemand::of(run).members).saturating_sub(there).div_ceil(each.into()))
 }
 
+/// Returns whether an idle node of the pool `id` may be waiting for a run that stops, or that returns at its next save.
+fn is_kept_for_savings(state: &State, id: PoolId, pool: &Pool) -> bool {
+    state.claims().any(|(_, claim)| claim.pool == id) || count_returning(state, pool) > 0
+}
+
 /// Returns a node of `pool` that should have been released by now (L7), if any.
 fn surplus_node(state: &State, id: PoolId, pool: &Pool, context: &ScanContext<'_>) -> Option<NodeId> {
     let emptied = |node: &Node| matches!(node.phase, NodePhase::Draining { .. }) && node.attempts.is_empty();
@@ -176,6 +182,7 @@ fn surplus_node(state: &State, id: PoolId, pool: &Pool, context: &ScanContext<'_
     }
     let serving = nodes(state, id).filter(|(_, node)| node.is_ready() || node.is_coming()).count() as u32;
     if waiting(state, id).next().is_some()
+        || is_kept_for_savings(state, id, pool)
         || serving <= runs::nodes_to_keep(state, id, pool, &BTreeSet::new())
     {
         return None;
@@ -236,6 +243,9 @@ fn scan_queue(state: &State, id: PoolId, pool: &Pool, context: &ScanContext<'_>)
     if let Some(first) = fitting.iter().find(is_first) {
         return Some(Admissible::Place(first.id));
     }
+    if pool.offer.is_some() {
+        return find_unserved_run(state, pool, now).map(Admissible::Grow);
+    }
     if reason_not_to_grow(state, id, pool, now).is_some() {
         return None;
     }
@@ -257,6 +267,36 @@ fn scan_queue(state: &State, id: PoolId, pool: &Pool, context: &ScanContext<'_>)
     let is_possible =
         (1..=runs::requestable_nodes(state, id, now).into()).contains(&missing.saturating_sub(coming));
     is_possible.then_some(Admissible::Complete(first.id))
+}
+
+/// Returns a serverless run of the workspace of `pool`, if no VM is on its way although each waiting run could rent its
+/// cheapest offer.
+fn find_unserved_run(state: &State, pool: &Pool, now: Millis) -> Option<RunId> {
+    let is_of_queue =
+        |id: PoolId| state.pool(id).is_some_and(|it| it.offer.is_some() && it.workspace == pool.workspace);
+    let could_rent = |id: RunId, run: &Run| {
+        let (offer, cheapest) = find_cheapest(state, id, find_asked_tier(state, id)?)?;
+        let team = state.find_renting_team(run.workspace, run.team());
+        let (own, held) = state.find_offer_pool(run.workspace, offer, team)?;
+
+        let is_plain = !runs::is_gang(run) && !is_constrained(state, own) && state.claim(id).is_none();
+        let is_free =
+            reason_not_to_grow(state, own, held, now).is_none() && has_quota_for(state, run, cheapest, 1);
+        Some(
+            is_plain
+                && is_free
+                && find_cheapest(state, id, Tier::Dedicated).is_none_or(|(it, _)| it == offer),
+        )
+    };
+
+    let is_idle = !state.nodes().any(|(_, node)| node.is_coming() && is_of_queue(node.pool));
+    let waiting = state.runs().iter().filter(|(_, run)| runs::startable(run) > 0 && is_of_queue(run.pool));
+    let waiting = Vec::from_iter(waiting);
+    let is_unlimited = runs::running_allowance(state, pool.workspace) == u32::MAX;
+    let first = waiting.first().map(|(id, _)| *id);
+    first.filter(|_| {
+        is_idle && is_unlimited && waiting.iter().all(|(id, run)| could_rent(*id, run) == Some(true))
+    })
 }
 
 impl PossibleWork {

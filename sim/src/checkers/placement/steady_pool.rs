@@ -106,6 +106,10 @@ pub(crate) fn list_starts(at: &AppliedEntry<'_>) -> Vec<(RunId, Place)> {
         .collect()
 }
 
+fn is_in_pool(state: &State, place: &Place, pool: PoolId) -> bool {
+    state.node(place.node).is_some_and(|node| node.pool == pool)
+}
+
 /// Returns the capacity that was certainly open to the last of `steps`, or `None` if some of it may have been reserved
 /// for another run.
 pub(crate) fn find_uncontested_capacity<'a>(
@@ -114,7 +118,9 @@ pub(crate) fn find_uncontested_capacity<'a>(
 ) -> Option<NaivePoolCapacity<'a>> {
     let (state, (step, earlier)) = (at.before, steps.split_last()?);
     let id = state.run(step.run).filter(|_| !step.is_borrowed)?.pool;
-    let pool = state.pool(id)?;
+
+    // A start on a VM of another offer comes after the run's own pool has found no place.
+    let pool = state.pool(id).filter(|_| step.places.iter().all(|place| is_in_pool(state, place, id)))?;
     let waiting = list_waiting(state, id, pool);
     let own = waiting.iter().find(|own| own.id == step.run)?;
     let has_owners = state.run_quota().has_owners(&pool.settings);
@@ -135,7 +141,10 @@ pub(crate) fn find_uncontested_capacity<'a>(
     let mut capacity = NaivePoolCapacity::of(state, id, at.silent?);
     for StartStep { run, places, .. } in earlier {
         let need = state.run(*run)?.need;
-        places.iter().for_each(|place| capacity.take(place, &need));
+        places
+            .iter()
+            .filter(|place| is_in_pool(state, place, id))
+            .for_each(|place| capacity.take(place, &need));
     }
     Some(capacity)
 }

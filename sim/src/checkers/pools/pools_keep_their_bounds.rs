@@ -7,6 +7,7 @@ use crate::coverage::{Coverage, Mark};
 use crate::naive::constraints::is_constrained;
 use crate::naive::demand::{NaiveDemand, PassContext};
 use crate::naive::elastic::count_missing_members;
+use crate::naive::offers::{count_returning, list_takers};
 use crate::naive::quota::over_quota;
 use crate::naive::run_quota::{NaiveRunQuota, group_attempts};
 use crate::naive::running::NaiveRunningLimit;
@@ -44,9 +45,9 @@ fn collect_decisions(commands: &[Command], state: &State) -> BTreeMap<PoolId, Po
         match plan {
             PlanCommand::Start { slot, node, .. } => {
                 if let Some(run) = state.run(slot.run) {
-                    let of_pool = decided.entry(run.pool).or_default();
-                    of_pool.starts += 1;
-                    of_pool.busy.insert(*node);
+                    decided.entry(run.pool).or_default().starts += 1;
+                    let host = state.node(*node).map_or(run.pool, |node| node.pool);
+                    decided.entry(host).or_default().busy.insert(*node);
                 }
             }
             PlanCommand::StartGang { run, places } => {
@@ -169,13 +170,28 @@ fn count_members_at_limit(state: &State, id: PoolId, pool: &Pool, now: Now) -> u
     limited.map(|(_, run)| NaiveDemand::of(run).members).max().unwrap_or(0)
 }
 
-/// Counts the members of the runs that `commands` move to `pool`, which requests their nodes in the same entry.
-fn count_arrivals(commands: &[Command], state: &State, pool: PoolId) -> u64 {
+/// Counts the members that other pools may send to the pool `id`: those that `commands` move there, the waiting ones that
+/// have its offer, and the running ones that would return to it.
+fn count_arrivals(commands: &[Command], state: &State, id: PoolId, pool: &Pool) -> u64 {
     let moved = commands.iter().filter_map(|command| match command {
-        Command::Plan(PlanCommand::Move { run, pool: to }) if *to == pool => state.run(*run),
+        Command::Plan(PlanCommand::Move { run, pool: to }) if *to == id => state.run(*run),
+        Command::Plan(PlanCommand::Relocate(relocation)) if relocation.pool == id => {
+            state.run(relocation.run)
+        }
         _ => None,
     });
-    moved.map(|run| u64::from(NaiveDemand::of(run).members)).sum()
+    let offered = list_takers(state, id, pool).into_iter().filter(|(_, run)| run.pool != id);
+
+    moved.map(|run| u64::from(NaiveDemand::of(run).members)).sum::<u64>()
+        + offered.map(|(_, run)| u64::from(runs::startable(run))).sum::<u64>()
+        + count_returning(state, pool)
+}
+
+/// Returns whether a serverless run waits that could use the quota of an idle VM of `pool` for another offer.
+fn is_wanted_elsewhere(state: &State, pool: &Pool) -> bool {
+    let waits =
+        |run: &Run| runs::startable(run) > 0 && state.pool(run.pool).is_some_and(|own| own.offer.is_some());
+    pool.offer.is_some() && state.runs().iter().any(|(_, run)| waits(run))
 }
 
 /// Describes the wrong requests and releases of nodes in `commands`, assuming that the leader is not draining the
@@ -225,14 +241,18 @@ fn judge(commands: &[Command], state: &State, context: &PassContext<'_>, wall: W
             let is_given_back = matches!(reason, ReleaseReason::Incomplete { run } if state.claim(run).is_some_and(|claim| claim.is_refused))
                 && (entry.is_idle() || entry.is_coming())
                 && pool_state.serving > min;
-            if let Some(why) = release(entry, reason, &pool_state).filter(|_| !is_shed && !is_given_back) {
+            let gives_way =
+                reason == ReleaseReason::Reclaimed && entry.is_idle() && is_wanted_elsewhere(state, pool);
+            if let Some(why) =
+                release(entry, reason, &pool_state).filter(|_| !is_shed && !is_given_back && !gives_way)
+            {
                 broken.push(format!("{node} of {id} is released as {reason:?}, but {why}"));
             }
             pool_state.serving -= u32::from(serves(entry));
         }
         let missing = u64::from(min.saturating_sub(pool_state.serving)).max(left);
         let missing =
-            missing + u64::from(count_missing_members(state, id)) + count_arrivals(commands, state, id);
+            missing + u64::from(count_missing_members(state, id)) + count_arrivals(commands, state, id, pool);
         let is_unneeded = || {
             let at_limit = count_members_at_limit(state, id, pool, Now { time: now, wall });
             u64::from(requests) > missing + u64::from(at_limit)

@@ -102,7 +102,10 @@ fn judge(state: &State, to: PoolId, taken: &TakenNodes, others: &OtherNodes) -> 
         let from =
             state.node(*node).map(|node| node.pool).filter(|from| *from != to).ok_or("it is its own")?;
         let giver = &state.pool(from).ok_or("its pool is gone")?.settings;
-        if is_idle(node) {
+
+        // Within a serverless queue, the order of the runs decides, and not the shares of their pools.
+        let has_offer = |id: PoolId| state.pool(id).is_some_and(|pool| pool.offer.is_some());
+        if is_idle(node) || (has_offer(from) && has_offer(to) && giver.team == pool.team) {
             continue;
         }
         let is_one = giver.workspace == pool.workspace && giver.team == pool.team;

@@ -131,6 +131,7 @@ pub(super) fn judge(command: &ClientCommand, differs: &Difference, before: &Stat
     } else if let ClientCommand::ConfirmProgress { fence } = command {
         let run = before.attempt(*fence).and_then(|attempt| before.run(attempt.slot.run));
         allowed.attempts.extend(run.iter().flat_map(|run| run.elements.placed()).map(|(_, fence)| fence));
+        allowed.runs.extend(before.attempt(*fence).map(|attempt| attempt.slot.run));
         after.attempt(*fence).is_none_or(|attempt| attempt.tries.yielded == 0)
     } else {
         false

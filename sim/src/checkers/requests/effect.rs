@@ -90,7 +90,16 @@ pub(super) fn judge(command: &ClientCommand, before: &State, after: &State) -> J
 }
 
 fn check_job(submit: &Submit, differs: &Difference, before: &State, after: &State) -> Judged {
-    has_settings(check_submit(submit, differs, before, after)?, &submit.settings, after)
+    let effect = check_submit(submit, differs, before, after)?;
+
+    // The state keeps all VM sizes as offers, which are checked with the run's pool.
+    let mut settings = submit.settings.clone();
+    if let RequestEffect::Made(run) = effect {
+        settings.other_accounts.clear();
+        settings.offers = after.list_offers(run).to_vec();
+        settings.suitable_pools = after.settings(run).map(|it| it.suitable_pools.clone()).unwrap_or_default();
+    }
+    has_settings(effect, &settings, after)
 }
 
 /// Checks that a new run has the requested settings.
@@ -187,7 +196,7 @@ fn check_submit(submit: &Submit, differs: &Difference, before: &State, after: &S
         return Err(format!("it did not make exactly one run: {differs:?}"));
     };
     let run = after.run(*id).ok_or_else(|| format!("{id} is gone after it"))?;
-    let pools = serverless::judge(submit, run, before, after)?;
+    let pools = serverless::judge(submit, (*id, run), after)?;
     differs.no_more_than(&Difference { runs: [*id].into(), pools, ..Difference::default() })?;
     if !is_as_requested(submit, run, after) {
         return Err(format!("{id} is not as requested: {run:?}"));

@@ -232,7 +232,7 @@ fn may_refuse_run(submit: &Submit, state: &State) -> bool {
         || submit.scheduling.max_concurrent == Some(0)
         || may_refuse_gang(submit)
         || match (&submit.pool, &submit.scheduling.serverless) {
-            (None, Some(sizes)) => serverless::possible(submit, sizes, state).next().is_none(),
+            (None, Some(sizes)) => serverless::possible(submit, sizes).next().is_none(),
             _ => pool.is_none_or(|pool| pool.deleting || !can_hold(pool, submit, state)),
         }
 }

@@ -1,84 +1,65 @@
-//! Checks the pool of a run that names none. That pool must have the cheapest VM size on which the run fits, that quota
-//! allows, and whose pool is not drained.
+//! Checks the offers of a run that names no pool. It gets one for each VM size on which it fits, and waits in the pool of
+//! the cheapest that quota could ever allow.
 
-use super::lookup::{find_pool, fits};
-use crate::naive::quota::NaiveQuota;
+use super::lookup::fits;
+use crate::naive::offers::has_quota_for;
 use std::collections::BTreeSet;
-use tidegate_scheduler::State;
 use tidegate_scheduler::command::Submit;
-use tidegate_scheduler::ids::PoolId;
-use tidegate_scheduler::policy::{PoolPolicy, Serverless};
-use tidegate_scheduler::resources::{Tier, VmSize};
+use tidegate_scheduler::ids::{PoolId, RunId};
+use tidegate_scheduler::policy::Serverless;
+use tidegate_scheduler::resources::VmSize;
 use tidegate_scheduler::state::runs::Run;
+use tidegate_scheduler::{State, version};
 
 /// Returns `true` if `pool` is the name of a serverless pool, which is created for runs that name no pool.
 pub(super) fn is_for_runs(pool: &str) -> bool {
     pool.starts_with("serverless-")
 }
 
-/// Returns the name of the serverless pool for `size` and `tier`.
-fn pool_name(size: &VmSize, tier: Tier) -> String {
-    let tier = if tier == Tier::LowPriority { "-low-priority" } else { "" };
-    format!("serverless-{}{tier}", size.name)
-}
-
-/// Returns the VM sizes on which the run fits, the cheapest first, without those whose pool is being deleted.
+/// Returns the VM sizes on which the run fits, the cheapest first.
 pub(super) fn possible<'a>(
     submit: &'a Submit,
     serverless: &'a Serverless,
-    state: &'a State,
 ) -> impl Iterator<Item = &'a VmSize> {
-    serverless.sizes.iter().filter(move |size| {
-        let pool = find_pool(state, &submit.workspace, &pool_name(size, serverless.tier));
-        let there = pool.is_none_or(|(_, pool)| !pool.deleting && fits(&submit.need, &pool.settings.size));
-        there && fits(&submit.need, size) && size.capacity.gpu_milli <= 16_000
-    })
+    serverless.sizes.iter().filter(move |size| fits(&submit.need, size) && size.capacity.gpu_milli <= 16_000)
 }
 
-/// Returns the pools that the submission may change, or an error if quota allowed a cheaper VM size.
+/// Returns the pools that the submission may change, or an error if the run lacks an offer or waits for one too dear.
 pub(super) fn judge(
     submit: &Submit,
-    run: &Run,
-    before: &State,
+    (id, run): (RunId, &Run),
     after: &State,
 ) -> Result<BTreeSet<PoolId>, String> {
     let Some(serverless) = submit.scheduling.serverless.as_ref().filter(|_| submit.pool.is_none()) else {
         return Ok([run.pool].into());
     };
-    let pool = after.pool(run.pool).map(|pool| &pool.settings).ok_or("it has no pool")?;
-    // Use the state after the entry, because a budget may have run out since the previous entry.
-    let ledger = NaiveQuota::of(after, |_| true);
+
+    // Until the machine version rises, a submission creates a pool for each size.
+    if after.version() < version::OFFERS {
+        return Ok(after
+            .pools()
+            .filter(|(_, pool)| is_for_runs(&pool.settings.name))
+            .map(|(id, _)| id)
+            .collect());
+    }
+
+    let pool = after.pool(run.pool).ok_or("it has no pool")?;
+    let mut offers = Vec::from_iter(after.list_offers(id).iter().filter_map(|offer| after.offer(*offer)));
+    offers.retain(|offer| offer.tier == serverless.tier);
+
+    let names = BTreeSet::from_iter(offers.iter().map(|offer| &offer.size.name));
+    if names != possible(submit, serverless).map(|size| &size.name).collect() {
+        return Err(format!("the run has the offers {names:?}, which are not the VM sizes on which it fits"));
+    }
+
     let members = if submit.scheduling.gang.is_some() { submit.count } else { 1 };
-    let allowed = |size: &&VmSize| {
-        let settings = pool
-            .clone()
-            .with_size((*size).clone())
-            .with_tier(serverless.tier)
-            .with_region(serverless.region.clone())
-            .with_workspace(submit.workspace.clone())
-            .with_team(None)
-            .with_policy(PoolPolicy::default());
-        ledger.available(&settings) >= i64::from(size.capacity.vcpu) * i64::from(members)
-    };
-    let is_drained = |size: &&VmSize| {
-        let pool = find_pool(before, &submit.workspace, &pool_name(size, serverless.tier));
-        pool.is_some_and(|(id, _)| before.pool_drain(id).is_some())
-    };
-    let mut sizes = possible(submit, serverless, before).filter(|size| !is_drained(size));
-    let expected = sizes.find(allowed).map(|size| pool_name(size, serverless.tier));
-    let known = serverless.sizes.iter().map(|size| pool_name(size, serverless.tier));
-    if !known.clone().any(|name| name == pool.name) || expected.is_some_and(|name| name != pool.name) {
+    offers.retain(|offer| offer.size.hourly_price_micros < pool.settings.size.hourly_price_micros);
+    let has_cheaper = offers.iter().any(|offer| has_quota_for(after, run, offer, members));
+    if has_cheaper || pool.settings.tier != serverless.tier || !after.is_offered_to(id, pool) {
         return Err(format!(
-            "the run went to pool {} instead of the cheapest VM size that quota allows",
-            pool.name
+            "the run went to pool {} instead of the cheapest that quota allows",
+            pool.settings.name
         ));
     }
-    // The run may move to a dedicated pool later.
-    let scheduling = &submit.scheduling;
-    let later = scheduling.dedicated_after.is_some() || scheduling.deadline.is_some();
-    let later = later.then_some(Tier::Dedicated);
-    let later =
-        later.into_iter().flat_map(|tier| serverless.sizes.iter().map(move |size| pool_name(size, tier)));
-    let all = known.chain(later);
-    Ok(all.filter_map(|name| find_pool(after, &submit.workspace, &name)).map(|(id, _)| id).collect())
+    Ok([run.pool].into())
 }

@@ -56,12 +56,13 @@ fn is_of_the_program(report: Option<&Report>) -> Option<bool> {
     }
 }
 
-/// A run that is ahead of its deadline or resized, or whose node is drained or booked, continues elsewhere: this is no failure.
+/// A run that is ahead of its deadline, resized or moved to cheaper VMs, or whose node is drained or booked, continues elsewhere: this is no failure.
 fn moves(attempt: &Attempt) -> bool {
     matches!(
         attempt.stopping,
         Some(
             StopCause::Postponed
+                | StopCause::Economizing
                 | StopCause::Drained
                 | StopCause::NodeLeaving
                 | StopCause::Booked

@@ -43,7 +43,7 @@ fn find_excess(at: &AppliedEntry<'_>, starts: &[StartStep], coverage: &mut Cover
     let mut redeemed = BTreeSet::new();
     for StartStep { run: id, places, is_borrowed } in starts {
         let run = state.run(*id)?;
-        let pool = state.pool(run.pool)?;
+        let pool = state.pool(state.node(places.first()?.node)?.pool)?;
         let parts = list_parts(state, pool, run.need, places);
         if *is_borrowed {
             for part in parts {

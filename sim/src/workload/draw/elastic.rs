@@ -19,7 +19,7 @@ const POOL: &str = "elastic";
 const VCPU: u32 = 4;
 const RIVALS: u32 = 10;
 /// The name of a run whose members save their checkpoints together contains this.
-const IN_STEP: &str = "-in-step";
+pub(super) const IN_STEP: &str = "-in-step";
 
 /// Returns how often an attempt saves a checkpoint, if all members of its run do so together.
 pub(in crate::workload) fn find_save_interval(assignment: &Assignment) -> Option<Micros> {

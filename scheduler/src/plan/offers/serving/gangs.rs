@@ -3,13 +3,13 @@
 use super::singles::OfferRound;
 use super::{QueueServer, Served};
 use crate::ids::RunId;
-use crate::plan::offers::choice::{RentalOption, RunChoice, is_near, list_tiers};
+use crate::plan::offers::choice::{RentalOption, RunChoice, choose_tiers, is_near};
 use crate::state::runs::Run;
 use std::collections::BTreeMap;
 
 impl<'a> QueueServer<'a, '_> {
     pub(super) fn serve_gang(&mut self, (id, run): (RunId, &'a Run)) -> Served {
-        let tiers = list_tiers(self.input, id, run, &mut self.pass.plan);
+        let tiers = choose_tiers(self.input, id, run, &mut self.pass.plan).tiers;
         let members = u64::from(run.demand().members);
         let mut choice = RunChoice::new(self.input, &mut self.market, (id, run), members);
         choice.offers.retain(|it| self.count_allowed(id, run, &it.offer.pool) > 0);

@@ -4,7 +4,7 @@ use super::{QueueServer, Served};
 use crate::command::{Place, PlanCommand};
 use crate::ids::{OfferId, RunId, Slot};
 use crate::plan::assertions::must_exist;
-use crate::plan::offers::choice::{RentalOption, RunChoice, find_booked_need, list_tiers};
+use crate::plan::offers::choice::{RentalOption, RunChoice, TierChoice, choose_tiers, find_booked_need};
 use crate::plan::offers::market::OfferView;
 use crate::plan::offers::ready_room::RoomSearch;
 use crate::resources::Tier;
@@ -28,8 +28,8 @@ impl<'a> QueueServer<'a, '_> {
         crowd: u64,
         max_vms: u64,
     ) -> Served {
-        let tiers = list_tiers(self.input, id, run, &mut self.pass.plan);
-        if let Some(served) = self.join_own_pool((id, run), tiers, elements, max_vms) {
+        let TierChoice { tiers, awaits_spot } = choose_tiers(self.input, id, run, &mut self.pass.plan);
+        if let Some(served) = self.join_own_pool((id, run), awaits_spot, elements, max_vms) {
             return served;
         }
 
@@ -60,12 +60,12 @@ impl<'a> QueueServer<'a, '_> {
     fn join_own_pool(
         &mut self,
         (id, run): (RunId, &Run),
-        tiers: &[Tier],
+        awaits_spot: bool,
         elements: u64,
         max_vms: u64,
     ) -> Option<Served> {
         let offer = self.market.view(self.input.state.pool(run.pool)?.offer.as_ref()?.id)?;
-        let must_leave = tiers[0] == Tier::Dedicated && offer.tier() == Tier::LowPriority;
+        let must_leave = !awaits_spot && offer.tier() == Tier::LowPriority;
         if offer.pool_id != Some(run.pool) || must_leave || !self.input.state.may_choose_pool(run.pool) {
             return None;
         }
