@@ -44,6 +44,7 @@ class SubmitOptions(TypedDict, total=False):
     metric_file: str | None
     priority: int | str | None
     spot: bool | None
+    max_price: float | None
     hold: bool | None
     reuse: bool | None
     begin: str | datetime | timedelta | None

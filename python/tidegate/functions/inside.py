@@ -121,7 +121,7 @@ def sendable(options: Mapping[str, Any]) -> dict[str, Any]:
 
 
 #: The options that the caller's own process cannot give a call.
-NEEDS = ("pool", "cpus", "memory", "gpus", "gpu_memory", "same_gpu_model", "spot", "require", "environment", "env")
+NEEDS = ("pool", "cpus", "memory", "gpus", "gpu_memory", "same_gpu_model", "spot", "max_price", "require", "environment", "env")
 #: The options of an executor that are about its workers.
 OF_WORKERS = ("max_tasks_per_child", "idle_timeout", "echo", "name")
 

@@ -25,6 +25,7 @@ KEYS = {
     "on_resume": "tidegate.on_resume",
     "save_pattern": "tidegate.save_pattern",
     "priority": "tidegate.priority",
+    "max_price": "tidegate.max_price",
     "team": "tidegate.team",
     "class_": "tidegate.class",
     "cross_bookings": "tidegate.cross_bookings",

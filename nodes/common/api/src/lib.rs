@@ -136,6 +136,7 @@ pub use run::outcome::{BestTrial, FailedPart, LogExcerpt, OutcomeQuery, RunAdvic
 pub use run::stalls::{PoolStalls, RunStacks, StackFrame, StackGroup, StackProcess, StackThread, StallView};
 pub use run::tree::{ChildView, StepPreview};
 pub use run::trials::{SweepView, TrialCounts, TrialOrder, TrialState, TrialView, TrialsQuery};
+pub use run::vm::RunVmView;
 pub use run::{
     AfterView, AttemptView, BandName, DependsOnName, ElementCounts, ElementView, InstanceRange, JobNumbers,
     LoanAnswer, NeedView, ProgressView, Reason, RunDetails, RunSettings, RunState, RunStatus, RunSummary,

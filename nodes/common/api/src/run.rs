@@ -7,6 +7,7 @@ mod settings;
 pub(crate) mod stalls;
 pub(crate) mod tree;
 pub(crate) mod trials;
+pub(crate) mod vm;
 
 pub use settings::RunSettings;
 
@@ -308,6 +309,12 @@ pub struct RunDetails {
     /// The cost so far of all elements and all descendant runs. Present only if any of them used a rented VM.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub cost: Option<crate::provider::CostView>,
+    /// The VM of the element. Present only while it is on a rented or a serverless one.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub vm: Option<vm::RunVmView>,
+    /// `true` if the program is known to continue from its saves, so that the run may be moved to cheaper VMs.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub resumes: bool,
     /// Attempts to execute the element, latest last.
     pub attempts: Vec<AttemptView>,
     /// Names of the outputs that the accepted attempt stored.

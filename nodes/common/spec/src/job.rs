@@ -44,6 +44,7 @@ use encoding::WrittenLabels;
 pub use environment::{Build, CondaFile, EnvironmentRef, InlineEnvironment, PythonProject, read_environment};
 pub(crate) use extension::parse_checkpoints;
 pub use extension::{After, ArrayElements, ArrayIndices, DependsOn, OnDisconnect, TidegateSettings};
+pub use extension::{DedicatedAfter, HourlyPrice, MAX_VM_SIZES};
 pub use extension::{KEEP_FILES_BYTES, RestartMode, ScratchError, parse_scratch};
 pub use fork::{ForkSource, SaveOrigin, forget_saves};
 pub use identity::{JobIdentity, JobIdentityKind};
@@ -413,11 +414,12 @@ impl CommandJob {
         }
     }
 
-    /// Returns the tier of a serverless run: one that names no pool, but has `compute: serverless`, a VM size or a job
-    /// tier. Returns `None` for all other runs; those without a pool go to the default pool.
+    /// Returns the tier of a serverless run: one that names no pool, but has `compute: serverless`, VM sizes, a price or a
+    /// job tier. Returns `None` for all other runs; those without a pool go to the default pool.
     pub fn serverless(&self) -> Option<Tier> {
         let tier = self.queue_settings.and_then(|queue| queue.job_tier?.tier());
-        let has_request = tier.is_some() || self.instance_type().is_some() || self.compute_name().is_some();
+        let names_vms = self.instance_type().is_some() || self.tidegate.find_bounding_key().is_some();
+        let has_request = tier.is_some() || names_vms || self.compute_name().is_some();
         (self.pool().is_none() && has_request).then(|| tier.unwrap_or_default())
     }
 

@@ -91,6 +91,7 @@ pub use job::{
     AllowedPlaces, AzureStorage, MountMode, MountRequest, RemoteData, RemoteMount, RemotePath, RemoteStore,
 };
 pub use job::{AssetPin, ForkSource, JobPins, JobProgram, SaveOrigin, forget_saves};
+pub use job::{DedicatedAfter, HourlyPrice, MAX_VM_SIZES};
 pub use job::{KEEP_FILES_BYTES, RestartMode, ScratchError, fill_save, parse_scratch};
 pub use job::{recorded, remedies, shell_record};
 pub use keys::{JOB_KEYS, JobKey, KeyEffect, KeyMap, KeyShape};

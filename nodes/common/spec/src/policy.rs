@@ -35,7 +35,7 @@ const ROOT: MapSchema = declare(&[
 const WORKSPACE: MapSchema = declare(&["limits", "roles", "pools", "teams", "quotas", "bookings"]);
 const LIMITS: MapSchema = declare(&["max_running", "max_open", "max_storage"]);
 const USER: MapSchema = declare(&["role", "unix_user", "requests_per_second", "sign_in"]);
-const TEAM: MapSchema = declare(&["members", "closed", "default_for"]);
+const TEAM: MapSchema = declare(&["members", "closed", "default_for", "max_price", "vm_sizes"]);
 const QUOTA: MapSchema = declare(&[
     "unit",
     "team",
@@ -165,7 +165,8 @@ fn read_plain_keys(map: &Field<'_>, schema: &'static MapSchema) -> Result<Value,
             "weight" | "max_running" | "max_open" => json!(field.count(0)?),
             "requests_per_second" => json!(field.count(1)?),
             "closed" | "each_user" | "sign_in" => json!(field.boolean()?),
-            "members" | "default_for" | "except_classes" | "except_partitions" => {
+            "max_price" => json!(crate::job::HourlyPrice::read(&field)?),
+            "members" | "default_for" | "vm_sizes" | "except_classes" | "except_partitions" => {
                 json!(field.list()?.iter().map(Field::text).collect::<Result<Vec<_>, _>>()?)
             }
             "role" => json!(read_role(&field)?),

@@ -12,7 +12,7 @@ use tidegate_scheduler::limits::agreed;
 use tidegate_scheduler::policy::{Gang, Serverless};
 use tidegate_scheduler::resources::{Need, Resources};
 use tidegate_scheduler::time::Millis;
-use tidegate_spec::{CommandJob, DataPath, RunPurpose, Tier, find_unsupported};
+use tidegate_spec::{CommandJob, DataPath, DedicatedAfter, RunPurpose, Tier, find_unsupported};
 use tidegate_store::{ContentAddress, Digest};
 
 /// The experiment of jobs that do not name one.
@@ -52,6 +52,7 @@ pub(crate) fn convert(
     record_stated(&job, &mut settings);
     let code_times = job.tidegate.code_times.take().and_then(|address| ContentAddress::parse_blob(&address));
     settings.attempts.code_times = code_times.map(ContentId::from);
+    let tier = job.serverless();
     leave_out_of_body(&mut job);
     settings.min_agent_protocol = job.find_min_agent_protocol();
     let elements = job.element_count(request.count).map_err(AdmissionError::in_job)?;
@@ -69,7 +70,7 @@ pub(crate) fn convert(
         return Err(AdmissionError::new(AdmissionFault::JobTooLarge(body.len()), "job"));
     }
     let need = need(&job);
-    let serverless = job.serverless().map(|tier| choices(&job, tier, &need)).transpose()?;
+    let serverless = tier.map(|tier| choices(&job, tier, &need)).transpose()?;
     let submit = Submit {
         name: request.name,
         workspace: request.workspace,
@@ -96,11 +97,12 @@ pub(crate) fn convert(
 
 /// Removes what only the core stores. None of it makes the job another run, so it must not reach the body's digest.
 fn leave_out_of_body(job: &mut CommandJob) {
-    job.clear_unstored_keys();
     if job.serverless().is_none() {
         job.tidegate.gpu_memory = None;
         job.tidegate.same_gpu_model = None;
     }
+    job.clear_unstored_keys();
+    job.tidegate.dedicated_after.take_if(|after| after.seconds().is_some());
     job.tidegate.on_disconnect.take_if(|choice| *choice == tidegate_spec::OnDisconnect::Continue);
 }
 
@@ -172,7 +174,7 @@ fn build_scheduling(job: &CommandJob, serverless: Option<Serverless>) -> Schedul
         .with_gang((job.max_instance_count() > 1).then(|| Gang::new(settings.topology.unwrap_or_default())))
         .with_expected_time(job.expected_time().map(Millis::seconds))
         .with_protected(settings.preemptible == Some(false))
-        .with_dedicated_after(settings.dedicated_after)
+        .with_dedicated_after(settings.dedicated_after.and_then(DedicatedAfter::evictions))
         .with_deadline(settings.deadline.map(Millis::seconds))
         .with_serverless(serverless.map(Box::new))
 }

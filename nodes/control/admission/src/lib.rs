@@ -70,4 +70,5 @@ pub use programs::PROGRAMS_INPUT;
 pub use reference::{ContentReference, collect_references, content_of_job, parse_reference, parse_session};
 pub use request::{CommandRequest, JobRequest};
 pub use request_scope::RequestScope;
+pub use serverless::check_team_change;
 pub use submissions::{AdmittedCommand, AdmittedJob, SharedLookups, Submissions, SubmitPurpose};

@@ -141,6 +141,7 @@ impl Submissions<'_> {
             // submission.
             let request = CommandRequest {
                 experiment: Some(parent.experiment.clone()),
+                parent_team: parent.scheduling.team.clone(),
                 ..CommandRequest::new(
                     &parent.workspace,
                     &parent.name,

@@ -2,17 +2,15 @@
 
 use crate::error::AdmissionError;
 use crate::request::CommandRequest;
-use crate::serverless::suitable_sizes;
-use crate::wanted_gpus::WantedGpus;
+use crate::serverless::SizeSearch;
 use std::collections::BTreeSet;
 use tidegate_cloud::SizeOffer;
 use tidegate_controller::{Controller, RentedSettings, on_thread};
 use tidegate_scheduler::State;
 use tidegate_scheduler::command::PoolSettings;
 use tidegate_scheduler::policy::Serverless;
-use tidegate_scheduler::resources::{Resources, Tier, VmSize};
+use tidegate_scheduler::resources::{Tier, VmSize};
 use tidegate_scheduler::sorting::CompactSort;
-use tidegate_spec::CommandJob;
 
 /// The sizes of all accounts on which a workspace may run without a pool.
 pub(crate) struct RentedSizes {
@@ -25,8 +23,8 @@ pub(crate) struct RentedSizes {
 }
 
 impl RentedSizes {
-    /// Loads the VM sizes on which the job of `request` may run. Returns `None` if the job names a pool, or if no
-    /// account accepts runs without a pool from its workspace.
+    /// Loads the VM sizes on which the job of `request` may run. Returns `None` if no account accepts
+    /// runs without a pool from its workspace.
     pub(crate) async fn of(
         controller: &Controller,
         request: &CommandRequest,
@@ -34,7 +32,7 @@ impl RentedSizes {
         let workspace = request.workspace.clone();
         let mut open = controller.accounts().clone();
         open.retain(|_, account| account.settings.serverless && account.settings.admits(&workspace));
-        if request.job.pool().is_some() || open.is_empty() {
+        if open.is_empty() {
             return Ok(None);
         }
         let state = controller.read(|core| core.state().fork()).await?;
@@ -57,16 +55,12 @@ impl RentedSizes {
 
     /// Returns the suitable sizes of each account that has some, the account with the cheapest size first. Sizes that
     /// an account's limits never allow are left out.
-    pub(crate) fn by_account(&self, job: &CommandJob, tier: Tier, capacity: &Resources) -> Vec<Serverless> {
-        let gpus = WantedGpus::of(&job.tidegate.for_core());
+    pub(crate) fn by_account(&self, search: &SizeSearch<'_>, tier: Tier) -> Vec<Serverless> {
         let of_account = |(name, extras, offers): &(String, u64, Vec<SizeOffer>)| {
-            let usable =
-                offers.iter().filter(|offer| offer.has_default_image && is_wanted(offer, job, &gpus));
+            let usable = offers.iter().filter(|offer| offer.has_default_image && is_wanted(offer, search));
             let mut sizes: Vec<VmSize> = usable.map(|offer| offer.to_priced_size(tier, *extras)).collect();
             sizes.retain(|size| self.is_allowed(name, tier, size));
-            if job.instance_type().is_none() {
-                sizes = suitable_sizes(sizes.iter(), capacity);
-            }
+            sizes = search.select(sizes);
             // Sort sizes with more GPUs last, so that a single-GPU run falls back to an eight-GPU VM only as a last
             // resort.
             let gpu_milli = sizes.first()?.capacity.gpu_milli;
@@ -96,10 +90,17 @@ impl RentedSizes {
             && self.state.quota().could_ever(&pool.account(), size.capacity.vcpu.into())
     }
 
-    pub(crate) fn explain_no_match(&self, job: &CommandJob, capacity: &Resources) -> String {
+    /// Returns one of `names` that is certainly not the name of a size.
+    pub(crate) fn find_unknown<'a>(&self, names: &'a [String]) -> Option<&'a String> {
+        let offers = || self.accounts.iter().flat_map(|(.., offers)| offers);
+        let is_unknown = |name: &&String| offers().all(|offer| !offer.size.name.eq_ignore_ascii_case(name));
+        names.iter().find(is_unknown).filter(|_| self.failures.is_empty())
+    }
+
+    pub(crate) fn explain_no_match(&self, search: &SizeSearch<'_>) -> String {
         let offers = self.accounts.iter().flat_map(|(.., offers)| offers);
-        let gpus = WantedGpus::of(&job.tidegate.for_core());
-        let wanted: Vec<&SizeOffer> = offers.clone().filter(|offer| is_wanted(offer, job, &gpus)).collect();
+        let SizeSearch { bounds, gpus, capacity, .. } = search;
+        let wanted: Vec<&SizeOffer> = offers.clone().filter(|offer| is_wanted(offer, search)).collect();
         let models: BTreeSet<&str> = offers.filter_map(|offer| offer.gpu_model.as_deref()).collect();
         if !gpus.is_empty() && self.failures.is_empty() && !models.iter().any(|model| gpus.accepts(model, 0))
         {
@@ -114,11 +115,14 @@ impl RentedSizes {
                 first.size.name
             );
         }
-        let mut size = job
-            .instance_type()
-            .map_or(format!("a size with {capacity}"), |name| format!("the size {name:.64}"));
+        let mut size = match &bounds.own_sizes[..] {
+            [] => format!("a size with {capacity}"),
+            names => format!("the size {:.300}", names.join(" or ")),
+        };
         size.extend((!gpus.is_empty()).then(|| format!(" and GPUs{gpus}")));
-        let failures: String = self.failures.iter().map(|failure| format!("; {failure}")).collect();
+        let of_team = Some(bounds.describe_team_sizes()).filter(|text| !text.is_empty());
+        let failures: String =
+            self.failures.iter().chain(&of_team).map(|failure| format!("; {failure}")).collect();
         format!(
             "no provider has {size} within its quota and its limits in money, under which a size needs a price{failures}; \
              `tidegate size list --provider NAME` lists the sizes"
@@ -126,11 +130,10 @@ impl RentedSizes {
     }
 }
 
-/// Returns `true` if `offer` has the size name and the GPUs that `job` requests.
-fn is_wanted(offer: &SizeOffer, job: &CommandJob, gpus: &WantedGpus) -> bool {
-    let name = job.instance_type();
+/// Returns `true` if `offer` has a name and the GPUs that the run requests.
+fn is_wanted(offer: &SizeOffer, SizeSearch { bounds, gpus, .. }: &SizeSearch<'_>) -> bool {
     let may_be_chosen = !offer.is_retired && (offer.is_general || gpus.model.is_some());
-    (name.is_some() || may_be_chosen)
-        && name.is_none_or(|name| offer.size.name.eq_ignore_ascii_case(name))
+    (bounds.has_sizes() || may_be_chosen)
+        && bounds.allows_size(&offer.size.name)
         && gpus.accepts_size(offer.gpu_model.as_deref())
 }

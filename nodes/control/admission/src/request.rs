@@ -29,6 +29,8 @@ pub struct CommandRequest {
     pub experiment: Option<String>,
     /// The number of elements of an array.
     pub count: Option<u32>,
+    /// The team that the run will get from a parent which may not exist yet.
+    pub parent_team: Option<String>,
     /// The job. It is boxed, since the futures that hold it exist for each run of a batch.
     pub job: Box<CommandJob>,
 }
@@ -41,6 +43,7 @@ impl CommandRequest {
             workspace: workspace.to_owned(),
             experiment: None,
             count: None,
+            parent_team: None,
             job: Box::new(job),
         }
     }
@@ -57,6 +60,7 @@ impl JobRequest {
             workspace: workspace.unwrap_or_else(|| DEFAULT_WORKSPACE.to_owned()),
             experiment,
             count,
+            parent_team: None,
             job: Box::new(job),
         };
         drop_unset_map(&mut keys);

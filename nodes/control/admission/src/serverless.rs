@@ -1,139 +1,154 @@
-//! Selects VM sizes for runs that name no pool. The core then chooses one of them.
+//! Tells the core which VMs a run may get: their sizes and tiers, their price, and whether it may be moved between them.
 
-use crate::error::{AdmissionError, AdmissionFault};
+mod bounds;
+mod sizes;
+
+pub use bounds::check_team_change;
+pub(crate) use sizes::SizeSearch;
+
+use crate::error::AdmissionError;
+use crate::job::{self, CheckedSubmission};
 use crate::rented_sizes::RentedSizes;
-use crate::wanted_gpus::WantedGpus;
-use std::collections::BTreeSet;
-use tidegate_api::read_region;
+use crate::request::CommandRequest;
+use crate::target_pool::target_pool;
+use bounds::{RentalBounds, refuse};
 use tidegate_controller::Controller;
-use tidegate_scheduler::Refusal;
-use tidegate_scheduler::limits::agreed;
+use tidegate_scheduler::command::Submit;
 use tidegate_scheduler::policy::Serverless;
-use tidegate_scheduler::resources::{Need, Resources, VmSize};
-use tidegate_scheduler::sorting::CompactSort;
-use tidegate_scheduler::state::pools::THIS_MACHINE;
-use tidegate_spec::{CommandJob, DEFAULT_SIZE};
+use tidegate_scheduler::resources::{Need, Tier, VmSize};
+use tidegate_scheduler::state::pools::SERVERLESS;
+use tidegate_scheduler::time::Millis;
+use tidegate_scheduler::{State, version};
+use tidegate_spec::{CommandJob, DedicatedAfter};
 
-const KEY: &str = "job.resources.instance_type";
+/// Returns whether [`convert`] has anything to do for `job`. Other jobs need no copy of the state.
+pub(crate) fn has_rental_keys(job: &CommandJob) -> bool {
+    let keys = &job.tidegate;
+    job.serverless().is_some()
+        || job.pool().is_some_and(|pool| pool.to_ascii_lowercase().starts_with(SERVERLESS))
+        || keys.dedicated_after.is_some()
+        || keys.deadline.is_some()
+        || find_resumes(job).is_some()
+}
 
-/// Returns the VM size that the job names, or all suitable ones if it names none, for the cheapest account. Also
-/// returns the sizes of the other accounts.
-pub(crate) fn choose_sizes(
+fn find_resumes(job: &CommandJob) -> Option<bool> {
+    job.tidegate.resumes.or(job.find_resume_arguments().map(|_| true))
+}
+
+/// Converts the `request` of `user`, with the offers and the bounds of its run.
+pub(crate) async fn convert(
     controller: &Controller,
-    rented: Option<&RentedSizes>,
-    run: &str,
-    job: &CommandJob,
-    tier: tidegate_spec::Tier,
-    need: &Need,
-) -> Result<(Serverless, Vec<Serverless>), AdmissionError> {
-    let catalogue = controller.catalogue();
-    let find = |name: &str| catalogue.find(name).map_err(|error| AdmissionError::new(error, KEY));
-    if let Some(rented) = rented {
-        let capacity = required_capacity(need, find(DEFAULT_SIZE)?);
-        let none = |why| AdmissionError::new(AdmissionFault::NoRentedSize(why), KEY);
-        let mut accounts = rented.by_account(job, tier.into(), &capacity).into_iter();
-        let cheapest = accounts.next().ok_or_else(|| none(rented.explain_no_match(job, &capacity)))?;
-        return Ok((cheapest, accounts.collect()));
+    state: &State,
+    user: &str,
+    request: CommandRequest,
+    warnings: &mut Vec<String>,
+) -> Result<CheckedSubmission, AdmissionError> {
+    let has_offers = state.version() >= version::OFFERS;
+    if let Some(key) = find_key_of_offers(&request.job).filter(|_| !has_offers) {
+        let why = "this value works only once all controllers are upgraded; finish the upgrade, or remove it";
+        return Err(refuse(&format!("job.{key}"), why.to_owned()));
     }
-    if !controller.settings().allows_local_nodes() {
-        return Err(AdmissionError::new(AdmissionFault::ServerlessOnController, "job.compute"));
+
+    let bounds = RentalBounds::of(state, user, &request);
+    let mut rented = None;
+    if request.job.serverless().is_some() {
+        warnings.extend(bounds.check_against_team()?);
+        rented = RentedSizes::of(controller, &request).await?;
     }
-    let wanted = WantedGpus::of(&job.tidegate.for_core());
-    let has_gpus = |size: &VmSize| wanted.accepts_size(catalogue.gpu_model(&size.name));
-    let sizes = match job.instance_type() {
-        // More pools of this size would each offer the server's machine again, and oversubscribe it.
-        Some(name) if name.eq_ignore_ascii_case(THIS_MACHINE) => {
-            return Err(AdmissionError::new(AdmissionFault::SizeOfThisMachine, KEY));
+
+    let name = request.name.clone();
+    let resumes = find_resumes(&request.job);
+    let patience = request.job.tidegate.dedicated_after.and_then(DedicatedAfter::seconds);
+    let mut others = Vec::new();
+    let mut checked = job::convert(request, |job: &CommandJob, tier: tidegate_spec::Tier, need: &Need| {
+        let search = SizeSearch::new(controller, (job, need), &bounds, has_offers)?;
+        let (cheapest, lists) = search.list_sizes(controller, rented.as_ref(), &name, tier.into())?;
+        others = lists;
+        Ok(cheapest)
+    })?;
+
+    let submit = &mut checked.submit;
+    submit.settings.other_accounts = others;
+    if has_offers {
+        submit.settings.resumes = resumes;
+        submit.settings.dedicated_after_time = patience.map(Millis::seconds);
+    }
+    if has_offers && submit.scheduling.serverless.is_some() {
+        submit.settings.price_bound.max = bounds.max_price();
+        submit.settings.price_bound.is_stated = bounds.is_stated();
+    }
+
+    if let Some(why) =
+        submit.pool.as_ref().and_then(|pool| bounds.find_pool_obstacle(state, &submit.workspace, pool))
+    {
+        return Err(refuse("job.compute", why));
+    }
+    bounds.check_price(submit, &list_size_lists(submit))?;
+    warnings.extend(warn_if_no_dedicated(state, &bounds, submit));
+    Ok(checked)
+}
+
+/// Returns a key of `job` that the core of an earlier machine version would ignore.
+fn find_key_of_offers(job: &CommandJob) -> Option<&'static str> {
+    let keys = &job.tidegate;
+    let patience = keys.dedicated_after.and_then(DedicatedAfter::seconds);
+    let others = keys.resumes.map(|_| "tidegate.resumes").or(patience.map(|_| "tidegate.dedicated_after"));
+    keys.find_bounding_key().or(others)
+}
+
+/// Returns the sizes of a serverless run in each account and tier. The first list has the tier that its job asks for.
+pub(crate) fn list_size_lists(submit: &Submit) -> Vec<&Serverless> {
+    submit.scheduling.serverless.as_deref().into_iter().chain(&submit.settings.other_accounts).collect()
+}
+
+/// Returns whether a deadline or `dedicated_after` may take the run to dedicated VMs.
+pub(crate) fn may_need_dedicated(submit: &Submit) -> bool {
+    submit.scheduling.dedicated_after.is_some()
+        || submit.scheduling.deadline.is_some()
+        || submit.settings.dedicated_after_time.is_some()
+}
+
+/// Warns of a run on low-priority VMs that counts on dedicated ones, and cannot get any.
+fn warn_if_no_dedicated(state: &State, bounds: &RentalBounds<'_>, submit: &Submit) -> Option<String> {
+    if !may_need_dedicated(submit) {
+        return None;
+    }
+
+    let fits = |size: &VmSize| size.capacity.fits(&submit.need.on(&size.capacity));
+    let why = match &submit.scheduling.serverless {
+        // Before offers, the core adds the dedicated VMs of local nodes itself.
+        Some(first) if state.version() < version::OFFERS => {
+            state.rentals().account(&first.region).filter(|_| first.tier == Tier::LowPriority)?;
+            "an account offers the run none until all controllers are upgraded"
         }
-        Some(name) => Some(find(name)?).filter(has_gpus).into_iter().collect(),
-        None => suitable_sizes(
-            catalogue.general_purpose_sizes().filter(|size| has_gpus(size)),
-            &required_capacity(need, find(DEFAULT_SIZE)?),
-        ),
-    };
-    if sizes.is_empty() && !wanted.is_empty() {
-        let reason = match job.instance_type() {
-            Some(name) => format!("the size {name} has no GPUs{wanted}; name another size, or none"),
-            None => format!(
-                "no VM size with {} has GPUs{wanted}; `tidegate size list` lists the sizes",
-                required_capacity(need, find(DEFAULT_SIZE)?)
-            ),
-        };
-        return Err(Refusal::BadRun { run: run.to_owned(), reason }.into());
-    }
-    let local = Serverless::new(tier.into(), read_region(None), sizes)
-        .with_provider(controller.provider_settings(&[]).map_err(AdmissionError::internal)?);
-    Ok((local, Vec::new()))
-}
-
-/// Returns the capacity that a node must have for `need`. A run that needs a whole node gets the capacity of
-/// `default_size`.
-fn required_capacity(need: &Need, default_size: VmSize) -> Resources {
-    need.on(&default_size.capacity)
-}
-
-/// Returns the VM sizes with at least `required_capacity`. The cheapest of each family come first, so that there are
-/// alternatives when one family is out of quota or stock. Sizes with GPUs are offered only to runs that request GPUs.
-pub(crate) fn suitable_sizes<'a>(
-    all: impl Iterator<Item = &'a VmSize>,
-    required_capacity: &Resources,
-) -> Vec<VmSize> {
-    let wants_gpus = required_capacity.gpu_milli > 0;
-    let mut fitting: Vec<&VmSize> = all
-        .filter(|size| size.capacity.fits(required_capacity) && (size.capacity.gpu_milli > 0) == wants_gpus)
-        .filter(|size| size.name != THIS_MACHINE)
-        .collect();
-    // Sizes without a known price sort last, from smallest to largest.
-    let price = |size: &VmSize| {
-        (
-            (size.hourly_price_micros == 0).then_some((size.capacity.gpu_milli, size.capacity)),
-            size.hourly_price_micros,
-        )
-    };
-    fitting.compact_sort_by(|a, b| (price(a), &a.name).cmp(&(price(b), &b.name)));
-    let mut families = BTreeSet::new();
-    let (first, others): (Vec<&VmSize>, Vec<&VmSize>) =
-        fitting.into_iter().partition(|size| families.insert(size.family.as_str()));
-    first.into_iter().chain(others).take(agreed::SIZES).cloned().collect()
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use tidegate_provider::Catalogue;
-
-    fn list_offered(vcpu: u32, memory_mib: u64, gpu_milli: u32) -> Vec<VmSize> {
-        let catalogue = Catalogue::builtin();
-        suitable_sizes(catalogue.general_purpose_sizes(), &Resources { vcpu, memory_mib, gpu_milli })
-    }
-
-    #[test]
-    fn the_cheapest_size_of_each_family_comes_first() {
-        let sizes = list_offered(4, 14_336, 0);
-        assert_eq!(sizes.len(), agreed::SIZES);
-        let families: BTreeSet<&str> = sizes.iter().map(|size| size.family.as_str()).collect();
-        assert_eq!(families.len(), sizes.len(), "each size is of another family");
-        assert!(sizes.is_sorted_by_key(|size| size.hourly_price_micros));
-        let first: Vec<&str> = sizes.iter().take(3).map(|size| size.name.as_str()).collect();
-        insta::assert_snapshot!(first.join(" "), @"Standard_D4as_v5 Standard_D4as_v6 Standard_D4as_v7");
-        for size in &sizes {
-            assert!(size.capacity.vcpu >= 4 && size.capacity.memory_mib >= 14_336, "{size:?}");
-            assert_eq!(size.capacity.gpu_milli, 0, "only runs that ask for GPUs get them: {size:?}");
+        Some(first) if first.tier == Tier::LowPriority => {
+            let lists = list_size_lists(submit).into_iter().filter(|list| list.tier == Tier::Dedicated);
+            let sizes = Vec::from_iter(lists.flat_map(|list| &list.sizes).filter(|size| fits(size)));
+            if sizes.iter().any(|size| bounds.affords(submit, size)) {
+                return None;
+            }
+            if sizes.is_empty() {
+                "no account has one for the run within its quota and limits"
+            } else {
+                "all cost more than `max_price` allows"
+            }
         }
-    }
-
-    #[test]
-    fn fractional_gpu_request_needs_a_vm_size_with_a_full_gpu() {
-        let sizes = list_offered(1, 1024, 500);
-        assert!(sizes.iter().all(|size| size.capacity.gpu_milli >= 1000));
-        assert!(list_offered(10_000, 1, 0).is_empty());
-    }
-
-    #[test]
-    fn a_run_without_resources_gets_the_default_size() {
-        let default_size = Catalogue::builtin().find(DEFAULT_SIZE).unwrap();
-        assert_eq!(required_capacity(&Need::WholeNode, default_size.clone()), default_size.capacity);
-        let part = Resources { vcpu: 1, memory_mib: 0, gpu_milli: 0 };
-        assert_eq!(required_capacity(&Need::Part(part), default_size), part);
-    }
+        Some(_) => return None,
+        None => {
+            let (id, own) = target_pool(state, &submit.workspace, submit.pool.as_deref())?;
+            let is_rented = |pool| state.rentals().pool(pool).is_some();
+            let mut others = state.pools().filter(|(other, pool)| {
+                let is_fallback = own.settings.policy.fallbacks.contains(&pool.settings.name);
+                let is_alike = pool.capacity().fits(own.capacity()) && (is_rented(*other) || !is_rented(id));
+                pool.workspace == own.workspace && (is_fallback || is_alike)
+            });
+            if others.any(|(_, pool)| pool.settings.tier == Tier::Dedicated) {
+                return None;
+            }
+            (own.settings.tier == Tier::LowPriority)
+                .then_some("no dedicated pool has nodes like those of the run's pool")?
+        }
+    };
+    let key = if submit.scheduling.deadline.is_some() { "deadline" } else { "dedicated_after" };
+    Some(format!("`{key}` can find no dedicated VM, because {why}"))
 }

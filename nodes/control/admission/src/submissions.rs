@@ -22,7 +22,6 @@ use crate::pool_fit::{
 };
 use crate::pool_preparation::{PoolPreparations, require_build_tools};
 use crate::reference::ContentReference;
-use crate::rented_sizes::RentedSizes;
 use crate::request::{CommandRequest, JobRequest};
 use crate::shares::{TakenShare, budgets};
 use crate::this_machine::{MachineChoices, choose_this_machine, load_choice};
@@ -32,12 +31,12 @@ use crate::{local_inputs, model_inputs, programs, serverless};
 use std::sync::{Arc, Mutex};
 use tidegate_api::SubmitRequest;
 use tidegate_os::locked;
-use tidegate_scheduler::Refusal;
 use tidegate_scheduler::access::AccessRole;
 use tidegate_scheduler::command::Submit;
 use tidegate_scheduler::job::AttemptSettings;
 use tidegate_scheduler::policy::Serverless;
 use tidegate_scheduler::state::DEFAULT_WORKSPACE;
+use tidegate_scheduler::{Refusal, State};
 use tidegate_spec::{CommandJob, PipelinePlan};
 use tidegate_store::HeldContent;
 
@@ -96,6 +95,7 @@ pub struct SharedLookups {
     machine_choices: MachineChoices,
     machine_searches: MachineSearches,
     limits: KnownLimits,
+    rental_state: OnceCache<(), Arc<State>>,
     obvious_pools: ObviousPools,
     optional_gpu_pools: OptionalGpuPools,
     pool_mounts: job_paths::KnownPoolMounts,
@@ -280,19 +280,9 @@ impl<'a> Submissions<'a> {
         let admission = self.admission;
         let controller = &admission.controller;
         let mut warnings = self.pin(&mut request, is_step).await?;
-        let rented = self.load_rented_sizes(&request).await?;
-        let name = request.name.clone();
         let machines = RequestedMachines::take(&mut request.job);
-        let mut other_accounts = Vec::new();
-        let choices = |job: &_, tier, need: &_| {
-            let (cheapest, others) =
-                serverless::choose_sizes(controller, rented.as_ref(), &name, job, tier, need)?;
-            other_accounts = others;
-            Ok(cheapest)
-        };
         let CheckedSubmission { mut submit, job: mut pinned, references, secrets } =
-            job::convert(request, choices)?;
-        submit.settings.other_accounts = other_accounts;
+            self.convert(request, &mut warnings).await?;
         let references = references.into_iter().filter(|found| !self.is_uploaded_later(found));
         let references = references.collect::<Result<Vec<_>, _>>()?;
         let checked = admission.check_secrets(Some(self.user), &submit.workspace, secrets).await;
@@ -339,17 +329,20 @@ impl<'a> Submissions<'a> {
         Ok(AdmittedCommand { job, pinned, warnings })
     }
 
-    async fn load_rented_sizes(
+    /// Converts a request, with the VMs that its run may get.
+    async fn convert(
         &self,
-        request: &CommandRequest,
-    ) -> Result<Option<RentedSizes>, AdmissionError> {
+        request: CommandRequest,
+        warnings: &mut Vec<String>,
+    ) -> Result<CheckedSubmission, AdmissionError> {
+        if !serverless::has_rental_keys(&request.job) {
+            return job::convert(request, |_, _, _| Err(AdmissionError::internal("the job names no VMs")));
+        }
+
         let controller = &self.admission.controller;
-        let rented = if controller.accounts().is_empty() {
-            None
-        } else {
-            Box::pin(RentedSizes::of(controller, request)).await?
-        };
-        Ok(rented)
+        let read = || controller.read(|core| Arc::new(core.state().fork()));
+        let state = self.lookups.rental_state.get((), read).await?;
+        Box::pin(serverless::convert(controller, &state, self.user, request, warnings)).await
     }
 
     /// Adapts a run to the nodes of its pool. Returns the imitated nodes that it gets instead, if any, and warnings.

@@ -4,6 +4,7 @@
 
 use crate::admission::Admission;
 use crate::error::{AdmissionError, AdmissionFault};
+use crate::serverless::{list_size_lists, may_need_dedicated};
 use crate::target_pool::{list_reachable_pools, target_pool};
 use crate::wanted_gpus::WantedGpus;
 use tidegate_controller::on_thread;
@@ -11,7 +12,7 @@ use tidegate_scheduler::command::Submit;
 use tidegate_scheduler::gpu_record::GpuRequirement;
 use tidegate_scheduler::ids::PoolId;
 use tidegate_scheduler::machine::GPU_LABEL;
-use tidegate_scheduler::resources::VmSize;
+use tidegate_scheduler::resources::{Tier, VmSize};
 use tidegate_scheduler::state::pools::THIS_MACHINE;
 use tidegate_scheduler::{Core, Refusal};
 
@@ -91,10 +92,11 @@ pub(crate) async fn match_vm_gpus(
     Ok(warnings)
 }
 
-/// Refuses a run that may have to move to a dedicated pool, whose GPUs can be of any kind.
+/// Refuses a run that may have to move to a dedicated pool, whose GPUs can be of any kind. A serverless run with dedicated
+/// sizes takes those instead.
 fn check_stays_in_pool(submit: &Submit, wanted: &WantedGpus) -> Result<(), Refusal> {
-    let may_move = submit.scheduling.dedicated_after.is_some() || submit.scheduling.deadline.is_some();
-    if !may_move || wanted.is_empty() {
+    let has_own_sizes = list_size_lists(submit).iter().any(|list| list.tier == Tier::Dedicated);
+    if !may_need_dedicated(submit) || has_own_sizes || wanted.is_empty() {
         return Ok(());
     }
     let reason = format!(

@@ -1,15 +1,17 @@
 //! `tidegate team` lists teams, and changes their members.
 
 use crate::error::CliError;
+use crate::invalid_argument::InvalidArgument;
 use crate::output::{OutputFormat, note};
-use crate::table::table;
+use crate::table::table_without_empty;
 use clap::{Args, Subcommand};
-use tidegate_api::{TeamPut, TeamView};
+use tidegate_api::{TeamPut, TeamView, format_dollars};
 use tidegate_client::Client;
+use tidegate_spec::HourlyPrice;
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum TeamCommand {
-    /// Create a team, or change its members
+    /// Create a team, or change its members or its bounds on VMs
     Set(TeamSetArgs),
     /// Choose the team that your runs belong to by default
     Default {
@@ -41,6 +43,12 @@ pub(crate) struct TeamSetArgs {
     /// Also let users without a team submit runs for it
     #[arg(long)]
     open: bool,
+    /// Most that one instance of a serverless run may cost, in US dollars an hour, or `none`
+    #[arg(long, value_name = "DOLLARS", value_parser = parse_max_price)]
+    max_price: Option<f64>,
+    /// Only VM sizes that serverless runs may use, or `any`
+    #[arg(long, value_name = "SIZE", num_args = 1.., value_delimiter = ',')]
+    vm_sizes: Vec<String>,
 }
 
 #[derive(Debug, Args)]
@@ -53,10 +61,31 @@ pub(crate) struct TeamDeleteArgs {
 impl TeamCommand {
     pub(crate) fn run(self, format: OutputFormat, client: &Client) -> Result<(), CliError> {
         match self {
-            TeamCommand::Set(TeamSetArgs { name, add, remove, default_for, closed, open }) => {
+            TeamCommand::Set(TeamSetArgs {
+                name,
+                add,
+                remove,
+                default_for,
+                closed,
+                open,
+                max_price,
+                vm_sizes,
+            }) => {
+                let vm_sizes = match &vm_sizes[..] {
+                    [] => None,
+                    [word] if word == "any" => Some(Vec::new()),
+                    _ => Some(vm_sizes),
+                };
                 let team = client.set_team(
                     &name,
-                    &TeamPut { add, remove, default_for, closed: (closed || open).then_some(closed) },
+                    &TeamPut {
+                        add,
+                        remove,
+                        default_for,
+                        closed: (closed || open).then_some(closed),
+                        max_price,
+                        vm_sizes,
+                    },
                 )?;
                 format.print(&team, |team| format_teams(std::slice::from_ref(team)))?;
                 team.warnings.iter().for_each(|warning| note(format_args!("warning: {warning}")));
@@ -77,6 +106,12 @@ impl TeamCommand {
     }
 }
 
+/// Parses a price, where 0 stands for none.
+fn parse_max_price(text: &str) -> Result<f64, InvalidArgument> {
+    let price = if text == "none" { Some(0.0) } else { HourlyPrice::parse(text).map(HourlyPrice::dollars) };
+    price.ok_or(InvalidArgument::Expected("US dollars an hour above 0, such as 1.50, or `none`"))
+}
+
 fn format_teams(teams: &[TeamView]) -> String {
     let row = |team: &TeamView| {
         let mark = |user: &String| {
@@ -84,7 +119,10 @@ fn format_teams(teams: &[TeamView]) -> String {
         };
         let members = Vec::from_iter(team.members.iter().map(mark));
         let members = if members.is_empty() { "-".to_owned() } else { members.join(", ") };
-        [team.name.clone(), if team.closed { "closed" } else { "open" }.to_owned(), members]
+        let price = team.max_price.map_or_else(|| "-".to_owned(), format_dollars);
+        let sizes = if team.vm_sizes.is_empty() { "-".to_owned() } else { team.vm_sizes.join(", ") };
+        [team.name.clone(), if team.closed { "closed" } else { "open" }.to_owned(), price, sizes, members]
     };
-    table(["NAME", "ACCESS", "MEMBERS"], teams.iter().map(row))
+    let headings = ["NAME", "ACCESS", "MAX PRICE", "VM SIZES", "MEMBERS"];
+    table_without_empty(headings, teams.iter().map(row).collect(), &["MAX PRICE", "VM SIZES"])
 }

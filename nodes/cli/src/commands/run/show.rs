@@ -1,5 +1,7 @@
 //! `tidegate run show` shows the details of a run.
 
+mod rental;
+
 use super::download::list_remote_outputs;
 use super::metrics::format_paragraphs;
 use super::tracked::{is_own, is_unknown_run, seconds, state};
@@ -12,7 +14,7 @@ use crate::follow::trials;
 use crate::outcome;
 use crate::output::OutputFormat;
 use crate::printable::one_line;
-use crate::table::{between, count, elements, labels, mib, pairs, span, table_without_empty};
+use crate::table::{between, elements, labels, mib, pairs, span, table_without_empty};
 use crate::use_text::attempt_lines;
 use clap::Args;
 use serde::Serialize;
@@ -25,6 +27,7 @@ use tidegate_client::{Client, ClientError, TrackedSelection};
 use tidegate_spec::{ArrayIndices, CommandJob, CommandReference, Literal, PipelineDocument, Template};
 use tidegate_types::action::in_workspace;
 use tidegate_types::event::requeue_reason;
+use tidegate_types::message::StopCause;
 
 #[derive(Debug, Args)]
 pub(crate) struct RunShowArgs {
@@ -247,6 +250,8 @@ fn page(details: &RunDetails, spent: Option<&RunGoodput>) -> String {
         ("elements", (run.count > 1).then(|| elements(run.count, &run.elements))),
         ("experiment", Some(one_line(&run.experiment).into_owned())),
         ("pool", Some(run.pool.clone())),
+        ("VM", details.vm.as_ref().map(rental::describe_vm)),
+        ("price", Some(rental::describe_price(details))),
         ("partition", details.settings.partition.clone()),
         ("class", details.settings.class.clone()),
         ("command", command(details)),
@@ -279,7 +284,7 @@ fn page(details: &RunDetails, spent: Option<&RunGoodput>) -> String {
         ("duration", run.started_at.as_ref().map(|from| between(Some(from), run.ended_at.as_ref()))),
         ("kept", describe_retention(&details.settings)),
         ("deadline", moment(&details.due_at)),
-        ("moves", details.dedicated_after.map(describe_move)),
+        ("moves", Some(rental::describe_moves(details))),
         ("interrupted", interruptions(details)),
         ("goodput", spent.and_then(goodput::describe)),
         ("advice", spent.and_then(|spent| Some(spent.advice.as_ref()?.text.clone()))),
@@ -305,10 +310,6 @@ fn describe_machines(settings: &RunSettings) -> String {
 
 fn describe_crossing(may_cross: bool) -> String {
     if may_cross { "may cross them" } else { "never crosses them" }.to_owned()
-}
-
-fn describe_move(evictions: u16) -> String {
-    format!("to a dedicated pool after {}", count(evictions.into(), "eviction"))
 }
 
 /// Formats the settings that a run inherits from its pool's defaults.
@@ -425,8 +426,11 @@ fn interruptions(details: &RunDetails) -> Option<String> {
     }
     let causes =
         details.attempts.iter().filter_map(|attempt| requeue_reason::cause(attempt.result.as_deref()?));
-    if let Ok(resizes @ 1..) = u16::try_from(causes.filter(|cause| cause.is_resize()).count()) {
+    if let Ok(resizes @ 1..) = u16::try_from(causes.clone().filter(|cause| cause.is_resize()).count()) {
         parts.push(format!("{} by a resize", times(resizes)));
+    }
+    if let Ok(moves @ 1..) = u16::try_from(causes.filter(|cause| *cause == StopCause::Economizing).count()) {
+        parts.push(format!("{} by a move to a cheaper VM, just after a save", times(moves)));
     }
     if details.unconfirmed_yields > 0 {
         let count = times(details.unconfirmed_yields);

@@ -86,6 +86,9 @@ pub(super) struct JobKeyOptions {
     /// Run on spot VMs instead of in a named pool
     #[arg(long, conflicts_with = "pool", alias = "use-spot")]
     spot: bool,
+    /// Rent a VM that costs at most this many US dollars an hour for each node [default: twice the cheapest]
+    #[arg(long, value_name = "DOLLARS", conflicts_with = "pool")]
+    max_price: Option<String>,
     /// Keep the run in the queue until `tidegate release`
     #[arg(long)]
     hold: bool,
@@ -252,6 +255,7 @@ impl JobKeyOptions {
             ),
             ("--spot", "compute", self.spot.then_some(Value::Null)),
             ("--spot", "queue_settings.job_tier", self.spot.then(|| "spot".into())),
+            ("--max-price", "tidegate.max_price", self.max_price.as_deref().map(Value::from)),
             ("--hold", "tidegate.hold", self.hold.then_some(true.into())),
             ("--begin", "tidegate.begin", self.begin.as_deref().map(Value::from)),
             ("--cross-bookings", "tidegate.cross_bookings", self.cross_bookings.map(Value::from)),

@@ -235,6 +235,7 @@ impl SubmitArgs {
                 "--metric-pattern" => "settings.default_step.tidegate.metric_patterns",
                 "--metric-file" => "settings.default_step.tidegate.metric_file",
                 "--cross-bookings" => "settings.default_step.tidegate.cross_bookings",
+                "--max-price" => "settings.default_step.tidegate.max_price",
                 "--array" | "--each" | "--each-line" => {
                     return Err(CliError::Usage(format!(
                         "{option} is for one command, not for a pipeline; give a step the key `tidegate.array`"

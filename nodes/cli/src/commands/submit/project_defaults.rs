@@ -16,12 +16,17 @@ use std::path::{Path, PathBuf};
 use tidegate_spec::{EnvironmentRef, PipelineDocument, parse_keys, read_keys};
 
 /// A default for the first key also gives way to the second, which decides the same thing.
-const RIVAL_KEYS: [(&str, &str); 10] = [
+const RIVAL_KEYS: [(&str, &str); 15] = [
     ("compute", "resources.instance_type"),
     ("compute", "queue_settings.job_tier"),
     ("compute", "settings.default_compute"),
     ("resources.instance_type", "compute"),
     ("queue_settings.job_tier", "compute"),
+    ("compute", "tidegate.max_price"),
+    ("compute", "tidegate.vm_sizes"),
+    ("tidegate.max_price", "compute"),
+    ("tidegate.vm_sizes", "compute"),
+    ("tidegate.vm_sizes", "resources.instance_type"),
     ("tidegate.partitions", "compute"),
     ("tidegate.partitions", "settings.default_compute"),
     ("tidegate.priority", "queue_settings.priority"),

@@ -64,6 +64,12 @@ pub struct RunSettings {
     /// The address in the job's `tidegate.code_times`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub code_times: Option<String>,
+    /// The most that one instance may cost in US dollars an hour, by the job's `tidegate.max_price` or by its team's.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub max_price: Option<f64>,
+    /// The seconds for which the run waits for a spot VM before it may take a dedicated one.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub dedicated_after_seconds: Option<u64>,
 }
 
 impl From<&JobSettings> for RunSettings {
@@ -90,6 +96,12 @@ impl From<&JobSettings> for RunSettings {
             keep_files: settings.attempts.keep_bytes,
             scratch: settings.scratch.clone(),
             code_times: None,
+            max_price: settings
+                .price_bound
+                .max
+                .filter(|_| !settings.offers.is_empty())
+                .map(|max| max as f64 / 1e6),
+            dedicated_after_seconds: settings.dedicated_after_time.map(|time| time.0 / 1000),
         }
     }
 }

@@ -4,7 +4,7 @@ use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
 /// A team of a workspace.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, ToSchema)]
 pub struct TeamView {
     /// The name of the team.
     pub name: String,
@@ -20,10 +20,16 @@ pub struct TeamView {
     /// The members for whom this team was chosen as the default.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub default_for: Vec<String>,
+    /// The most that one instance of the team's serverless runs may cost, in US dollars an hour.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub max_price: Option<f64>,
+    /// The only VM sizes that the team's serverless runs may use. Absent if they may use all.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub vm_sizes: Vec<String>,
 }
 
 /// A request to create or change a team. Absent fields are left unchanged.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct TeamPut {
     /// The users to add as members, at most 1,000.
@@ -38,4 +44,10 @@ pub struct TeamPut {
     /// The members whose runs belong to this team from now on unless they name another, at most 1,000.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub default_for: Vec<String>,
+    /// The most that one instance of the team's later serverless runs may cost, in US dollars an hour. 0 removes the bound.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub max_price: Option<f64>,
+    /// The only VM sizes that the team's later serverless runs may use. An empty list allows all.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub vm_sizes: Option<Vec<String>>,
 }

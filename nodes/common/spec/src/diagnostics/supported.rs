@@ -247,6 +247,13 @@ fn check_placement(job: &CommandJob, findings: &mut UnsupportedKeys) {
         let advice = Some("remove `compute`, or name a pool of that tier");
         findings.add("queue_settings.job_tier", what, advice);
     }
+    if let Some(key) = job.tidegate.find_bounding_key().filter(|_| job.pool().is_some()) {
+        let advice = Some("remove the key, or `compute`: a pool has one VM size, at its own price");
+        findings.add(key, "a bound on the VMs of a run in a named pool", advice);
+    } else if job.instance_type().is_some() && !job.tidegate.vm_sizes.is_empty() {
+        let advice = Some("remove one of them");
+        findings.add("tidegate.vm_sizes", "this key together with `resources.instance_type`", advice);
+    }
     let has_mpirun = |distribution: &Distribution| {
         matches!(distribution.kind, DistributionKind::Mpi { .. })
             && distribution.processes_per_instance().max(job.max_instance_count()) > 1

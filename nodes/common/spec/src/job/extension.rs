@@ -4,10 +4,12 @@ mod after;
 mod array;
 mod metrics;
 mod notify;
+mod rental;
 mod workdir;
 
 pub use after::{After, DependsOn};
 pub use array::{ArrayElements, ArrayIndices};
+pub use rental::{DedicatedAfter, HourlyPrice, MAX_VM_SIZES};
 pub use workdir::{KEEP_FILES_BYTES, RestartMode, ScratchError, parse_scratch};
 
 use indexmap::IndexMap;
@@ -56,8 +58,9 @@ job_keys! {
         #[key(GRACE_PERIOD, changes = Run, default = "30 seconds, or [what an eviction allows](../guides/checkpoints.md#the-eviction-notice)")]
         pub grace_period: Option<u32>,
 
-        /// A run with a higher number comes earlier in the [queue](scheduling.md#queue-order).
-        #[key(between(0, 100), changes = Run, of_parent, default = "from `queue_settings`")]
+        /// A run with a higher number comes earlier in the [queue](scheduling.md#queue-order). `low`, `medium` and `high`
+        /// are 25, 50 and 75.
+        #[key(PRIORITY_LEVEL, changes = Run, of_parent, default = "from `queue_settings`")]
         pub priority: Option<u8>,
 
         /// The team that is charged for the run in a [shared pool](../operate/quota.md).
@@ -139,9 +142,24 @@ job_keys! {
         #[key(DURATION_OR_ZERO, changes = Run, default = "2 minutes")]
         pub restart_time: Option<u64>,
 
-        /// Moves the run to a dedicated pool, if there is one, after this many evictions.
-        #[key(between(1, 1000), changes = Run, default = "never")]
-        pub dedicated_after: Option<u16>,
+        /// Lets a run on spot VMs [take a dedicated one](serverless.md#spot-and-dedicated-vms) after this many evictions, or
+        /// after it has waited for a time such as `10m`.
+        #[key(rental::DEDICATED_AFTER, changes = Run, default = "never")]
+        pub dedicated_after: Option<DedicatedAfter>,
+
+        /// The [most that one instance may cost](serverless.md#bounds-on-the-price), in US dollars an hour. It makes the run
+        /// serverless.
+        #[key(rental::PRICE, changes = Nothing, default = "twice the cheapest size that fits")]
+        pub max_price: Option<HourlyPrice>,
+
+        /// Up to 16 VM sizes, the [only ones](serverless.md#bounds-on-the-price) that the run may use. They make the run
+        /// serverless.
+        #[key(rental::VM_SIZES, changes = Nothing, default = "any")]
+        pub vm_sizes: Vec<String>,
+
+        /// Whether the program continues from its saves, so that the run may be [moved to cheaper VMs](serverless.md#moves-that-save-money).
+        #[key(BOOLEAN, changes = Nothing, default = "`true` with `on_resume`, or once the run has shown it")]
+        pub resumes: Option<bool>,
 
         /// A [deadline](scheduling.md#deadlines), counted from submission.
         #[key(DURATION, changes = Run)]
@@ -338,6 +356,11 @@ const TOPOLOGY: KeyType<Topology> = KeyType {
     read: |field| field.parse_choice(&TOPOLOGIES, str::to_lowercase),
 };
 
+const PRIORITY_LEVEL: KeyType<u8> = KeyType {
+    shape: KeyShape::Called("0 to 100, or a word", &KeyShape::Integer { min: 0, max: 100 }),
+    read: super::parse_priority,
+};
+
 const DAY_SECONDS: u32 = 86_400;
 const GRACE_PERIOD: KeyType<u32> = KeyType {
     shape: KeyShape::Called("duration, up to a day", &KeyShape::Integer { min: 0, max: DAY_SECONDS }),
@@ -396,6 +419,12 @@ impl TidegateSettings {
         };
         settings.stall_rules = (!rules.is_empty()).then(|| Box::new(rules));
         settings
+    }
+
+    /// Returns the first key that bounds the VMs of a serverless run, if the job has one.
+    pub fn find_bounding_key(&self) -> Option<&'static str> {
+        let sizes = (!self.vm_sizes.is_empty()).then_some("tidegate.vm_sizes");
+        self.max_price.map(|_| "tidegate.max_price").or(sizes)
     }
 
     pub fn is_default(&self) -> bool {

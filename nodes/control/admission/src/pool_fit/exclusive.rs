@@ -1,6 +1,7 @@
 //! Gives a run whole nodes that have at least what it names: for `--exclusive`, and to keep its instances on different VMs.
 
 use crate::error::AdmissionError;
+use crate::serverless::{list_size_lists, may_need_dedicated};
 use crate::target_pool::target_pool;
 use tidegate_controller::{Controller, Stopping};
 use tidegate_scheduler::command::Submit;
@@ -18,8 +19,9 @@ pub(crate) async fn needs_whole_nodes(
     submit: &Submit,
 ) -> Result<bool, AdmissionError> {
     let holds_several = |size: &Resources| size.times(&submit.need.on(size)) > 1;
-    if let Some(serverless) = &submit.scheduling.serverless {
-        return Ok(serverless.sizes.iter().any(|size| holds_several(&size.capacity)));
+    if submit.scheduling.serverless.is_some() {
+        let mut sizes = list_size_lists(submit).into_iter().flat_map(|list| &list.sizes);
+        return Ok(sizes.any(|size| holds_several(&size.capacity)));
     }
     let Some((pool, is_on_machines)) = find_pool(controller, submit).await? else { return Ok(false) };
     if pool.is_this_machine() {
@@ -39,9 +41,12 @@ pub(crate) async fn reserve_whole_nodes(
     submit: &mut Submit,
 ) -> Result<(), Stopping> {
     let min = submit.need.on(&Resources::default());
-    if let Some(serverless) = &mut submit.scheduling.serverless {
-        if serverless.sizes.iter().any(|size| size.capacity.fits(&min)) {
-            serverless.sizes.retain(|size| size.capacity.fits(&min));
+    if submit.scheduling.serverless.is_some() {
+        if list_size_lists(submit).iter().flat_map(|list| &list.sizes).any(|size| size.capacity.fits(&min)) {
+            let first = submit.scheduling.serverless.as_deref_mut();
+            for list in first.into_iter().chain(&mut submit.settings.other_accounts) {
+                list.sizes.retain(|size| size.capacity.fits(&min));
+            }
             submit.need = Need::WholeNode;
         }
         return Ok(());
@@ -57,9 +62,7 @@ pub(crate) async fn reserve_whole_nodes(
     }
     // Request explicit amounts where `WholeNode` is too weak: on the server's machine it gives only a share, and it
     // fits any pool that the run may move to, even one without GPUs.
-    let may_move = !pool.settings.policy.fallbacks.is_empty()
-        || submit.scheduling.dedicated_after.is_some()
-        || submit.scheduling.deadline.is_some();
+    let may_move = !pool.settings.policy.fallbacks.is_empty() || may_need_dedicated(submit);
     let needs_explicit_amounts =
         pool.is_this_machine() && !is_gang || may_move && has_gpus && !picks_machines;
     submit.need = if needs_explicit_amounts { Need::Part(*pool.capacity()) } else { Need::WholeNode };

@@ -110,7 +110,6 @@ fn a_run_without_a_pool_goes_to_a_pool_of_its_size_or_tier() {
     assert!(spot.starts_with("serverless-") && spot.ends_with("-low-priority"), "{spot}");
     let shown = server.get(&format!("/pools/{spot}")).json();
     assert_eq!(shown["tier"], "low_priority");
-    assert_eq!(shown["fallbacks"].as_array().unwrap().len(), 2, "it has fallbacks: {shown}");
     assert_eq!(pool("plain-still", json!({})), "default");
 
     let unknown = submit_with(&server, "x", json!({"resources": {"instance_type": "Standard_F2s_v9"}}));

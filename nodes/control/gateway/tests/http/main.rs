@@ -21,6 +21,7 @@ mod lab;
 mod machines;
 mod many_runs;
 mod models;
+mod offers;
 mod owners;
 mod request_log;
 mod resubmit;

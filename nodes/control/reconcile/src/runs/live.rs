@@ -4,6 +4,7 @@ use crate::error::ReconcileResult;
 use crate::runs::states;
 use crate::services::Services;
 use crate::trees::explain::UnknownName;
+use std::collections::BTreeSet;
 use tidegate_api::{BandName, ElementCounts, InstanceRange, RunState, StallView, Timestamp};
 use tidegate_scheduler::command::TrialVerdict;
 use tidegate_scheduler::duration::span;
@@ -16,7 +17,7 @@ use tidegate_scheduler::run_rules::{PreemptionAction, RunRules};
 use tidegate_scheduler::state::pools::is_plain_share;
 use tidegate_scheduler::state::runs::Run;
 use tidegate_scheduler::time::{Millis, WallMicros};
-use tidegate_scheduler::{Core, Refusal};
+use tidegate_scheduler::{Core, Refusal, State};
 
 /// A run in the core's current state.
 #[derive(Clone, Debug)]
@@ -56,6 +57,9 @@ pub struct LiveRun {
     /// Deadline, counted from the submission.
     pub deadline: Option<Millis>,
     pub settings: JobSettings,
+    /// The VM sizes among which the run chooses, if its job names sizes or a price.
+    pub stated_sizes: BTreeSet<String>,
+    pub is_known_to_resume: bool,
     /// The current defaults and limits of the run's pool and class.
     pub rules: RunRules,
     /// How long ended runs are kept.
@@ -136,6 +140,8 @@ impl LiveRun {
             dedicated_after: options.and_then(|options| options.dedicated_after),
             deadline: options.and_then(|options| options.deadline),
             settings: state.settings(id).cloned().unwrap_or_default(),
+            stated_sizes: list_stated_sizes(state, id),
+            is_known_to_resume: state.is_known_to_resume(id),
             rules: state.find_rules_of(id),
             retention: core.limits().retention,
             progress: progress(core, run),
@@ -200,6 +206,12 @@ impl LiveRun {
             (self.rules.defaults.time == Some(limit)).then(|| format!("the default of {place} is {time}"))
         }
     }
+}
+
+fn list_stated_sizes(state: &State, id: RunId) -> BTreeSet<String> {
+    let settings = state.settings(id).filter(|settings| settings.price_bound.is_stated);
+    let offers = settings.into_iter().flat_map(|settings| &settings.offers);
+    offers.filter_map(|offer| Some(state.offer(*offer)?.size.name.clone())).collect()
 }
 
 fn find_instance_range(run: &Run) -> Option<InstanceRange> {

@@ -4,7 +4,7 @@ use super::live::LiveRun;
 use crate::error::{ReconcileResult, internal};
 use tidegate_api::RunSettings;
 use tidegate_scheduler::time::Millis;
-use tidegate_spec::CommandJob;
+use tidegate_spec::{CommandJob, DedicatedAfter, HourlyPrice, MAX_VM_SIZES};
 use tidegate_store::ContentAddress;
 
 /// Returns the job that is stored in `body`, with the settings that only the core keeps added back.
@@ -49,7 +49,27 @@ pub fn restore_command(run: &LiveRun, body: &[u8]) -> ReconcileResult<CommandJob
     if run.settings.survives_silence {
         job.tidegate.on_disconnect = Some(tidegate_spec::OnDisconnect::Continue);
     }
+    restore_rental_keys(run, &mut job);
     Ok(job)
+}
+
+fn restore_rental_keys(run: &LiveRun, job: &mut CommandJob) {
+    let settings = &run.settings;
+    let is_implied = job.find_resume_arguments().is_some();
+    job.tidegate.resumes = settings.resumes.filter(|resumes| !(*resumes && is_implied));
+    if let Some(time) = settings.dedicated_after_time {
+        job.tidegate.dedicated_after = Some(DedicatedAfter::Waiting(time.0 / 1000));
+    }
+    if run.stated_sizes.is_empty() {
+        return;
+    }
+
+    // The core keeps the offers and the bound, and not which key has led to them. A copy must not rent what its original
+    // could not, so any list that the job can have named is restored.
+    job.tidegate.max_price = settings.price_bound.max.map(HourlyPrice);
+    if job.instance_type().is_none() && run.stated_sizes.len() <= MAX_VM_SIZES {
+        job.tidegate.vm_sizes = run.stated_sizes.iter().cloned().collect();
+    }
 }
 
 /// Returns the run's time limit if it comes from the pool.

@@ -123,6 +123,7 @@ pub(super) async fn admit_below(
     job.parent_job_name = Some(parent.name.clone());
     let mut request = CommandRequest::new(&parent.workspace, name, job);
     request.experiment = Some(parent.experiment.clone());
+    request.parent_team.clone_from(&parent.scheduling.team);
     Ok(submissions.admit_command(request).await?)
 }
 

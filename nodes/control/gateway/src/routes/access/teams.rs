@@ -13,6 +13,7 @@ use tidegate_scheduler::access::principal;
 use tidegate_scheduler::command::ClientCommand;
 use tidegate_scheduler::forecast::in_workspace;
 use tidegate_scheduler::run_quota::TeamChange;
+use tidegate_spec::HourlyPrice;
 
 /// The maximum number of users that one request adds, or removes.
 const MAX_USERS: usize = 1000;
@@ -27,7 +28,7 @@ pub(crate) async fn list(app: web::Data<App>, scope: web::Query<WorkspaceQuery>)
         .json(Page::whole(app.read(move |core| list_views(core.state(), &scope.name())).await?)))
 }
 
-/// Creates a team, or changes its members or whether it is closed. Runs that were submitted before keep their team.
+/// Creates a team, or changes its members, its bounds or whether it is closed. Runs that were submitted before keep their team and their bounds.
 #[utoipa::path(operation_id = "put_team", tag = "users", params(("name" = String, Path, description = "The name of the team."), WorkspaceQuery),
     request_body = TeamPut, responses(
     (status = 200, description = "The team after the change.", body = TeamView),
@@ -41,7 +42,7 @@ pub(crate) async fn put(
     scope: web::Query<WorkspaceQuery>,
     wanted: JsonBody<TeamPut>,
 ) -> ApiResult {
-    let TeamPut { add, remove, closed, default_for } = wanted.into_inner().0;
+    let TeamPut { add, remove, closed, default_for, max_price, vm_sizes } = wanted.into_inner().0;
     if add.len().max(remove.len()).max(default_for.len()) > MAX_USERS {
         return Err(bad_request(format!(
             "`default_for`, `add` and `remove` take at most {MAX_USERS} users each; send several requests"
@@ -55,7 +56,15 @@ pub(crate) async fn put(
     let mut change = TeamChange::new(scope.name(), name.into_inner());
     (change.add, change.remove, change.is_closed) = (add, remove, closed);
     change.default_for = default_for;
+    (change.max_price, change.vm_sizes) = (max_price.map(parse_max_price).transpose()?, vm_sizes);
     apply_change(&app, &caller, key, change).await
+}
+
+/// Converts a team's bound into millionths of a dollar, where 0 stands for none.
+pub(crate) fn parse_max_price(dollars: f64) -> ApiResult<u64> {
+    let price = if dollars == 0.0 { Some(HourlyPrice(0)) } else { HourlyPrice::from_dollars(dollars) };
+    let invalid = || bad_request("`max_price` must be US dollars an hour, or 0 for no bound").at("max_price");
+    price.map(|price| price.0).ok_or_else(invalid)
 }
 
 /// Makes one of the caller's teams the default for the caller's later runs.
@@ -120,6 +129,8 @@ fn list_views(state: &State, workspace: &str) -> Vec<TeamView> {
         members: team.members.iter().cloned().collect(),
         closed: team.is_closed,
         default_for: team.default_for.iter().cloned().collect(),
+        max_price: team.max_price.map(|price| HourlyPrice(price).dollars()),
+        vm_sizes: team.vm_sizes.clone(),
         warnings: Vec::new(),
     });
     views.collect()

@@ -99,6 +99,17 @@ pub(crate) async fn set(
         }
         check_amounts_per_node(&app, &workspace, &run).await?;
     }
+    if change.team.is_some() || change.pool.is_some() {
+        let state = app.read(|core| core.state().fork()).await?;
+        if let Some((id, _)) = state.find_run(&workspace, &run) {
+            tidegate_admission::check_team_change(
+                &state,
+                id,
+                change.team.as_deref(),
+                change.pool.as_deref(),
+            )?;
+        }
+    }
     if change.timeout.is_some()
         && change.expected_time.is_none()
         && expects_its_limit(&app, &workspace, &run).await?

@@ -56,8 +56,13 @@ pub(super) async fn predict(
     let fork = app.read(explain::forecast_fork).await?;
     let workspace = job.workspace.clone();
     let account = job.scheduling.serverless.as_ref().map(|serverless| serverless.region.clone());
-    let preview = run_blocking(move || forecast::dry_run(fork, &job)).await?;
+    let bound = job.settings.price_bound;
+    let mut preview = run_blocking(move || forecast::dry_run(fork, &job)).await?;
     let state = app.read(|core| core.state().fork()).await?;
+    if account.is_some() {
+        let price = find_node_price(&preview.price).unwrap_or(0);
+        explain::drop_dear_pools(&mut preview.advice, &state, &workspace, bound, price);
+    }
     let audience = Audience::new(&state, caller.user(), &workspace, caller.user());
     Ok(HttpResponse::Ok().json(Preview {
         price: price_in(app, &state, &workspace, &preview.pool, account, &preview.price),
@@ -89,10 +94,18 @@ pub(crate) fn price_in(
         Tier::Dedicated => None,
         // The price of a rented VM size already reflects its tier.
         Tier::LowPriority if is_rented => Some((1, 1)),
-        Tier::LowPriority => catalogue.low_priority_price(&of_nodes.size),
+        Tier::LowPriority => match catalogue.low_priority_price(&of_nodes.size) {
+            // So does that of an imitated serverless VM.
+            Some((price, _)) if Some(price) == find_node_price(of_nodes) => Some((1, 1)),
+            prices => prices,
+        },
     };
     let price_date = if is_rented { None } else { catalogue.find_price_date(&of_nodes.size) };
     PriceView { price_date: price_date.map(str::to_owned), ..price(of_nodes, low_priority_price) }
+}
+
+fn find_node_price(price: &Price) -> Option<u64> {
+    price.hour_micros?.checked_div(price.nodes.into())
 }
 
 /// Converts `price` to a view in US dollars. For low-priority nodes, `low_priority` holds the hourly low-priority price

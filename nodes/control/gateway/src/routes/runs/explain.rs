@@ -1,5 +1,9 @@
 //! Explains why a run waits.
 
+mod dear_pools;
+
+pub(super) use dear_pools::drop_dear_pools;
+
 use super::growth::explain_growth;
 use crate::app::{App, run_blocking};
 use crate::caller::Caller;
@@ -16,6 +20,7 @@ use tidegate_reconcile::trees::explain::{TreeExplanation, UnknownName};
 use tidegate_scheduler::action::UserAction;
 use tidegate_scheduler::forecast::{self, Advice, Audience, Blocker, Change, Fork, IndexedFork, Suggestion};
 use tidegate_scheduler::ids::RunId;
+use tidegate_scheduler::job::PriceBound;
 use tidegate_scheduler::resources::Need;
 use tidegate_scheduler::state::pools::{SERVERLESS, is_plain_share};
 use tidegate_scheduler::state::runs::Run;
@@ -100,6 +105,9 @@ pub(crate) async fn explain(
         advice.suggestions.retain(|suggestion| !suggestion.changes.iter().any(only_overbooks));
     }
     let workspace = scope.name();
+    if let Some((bound, price)) = find_serverless_price(&cluster, id) {
+        drop_dear_pools(&mut advice, &cluster, &workspace, bound, price);
+    }
     let audience = Audience::new(&cluster, caller.user(), &workspace, cluster.owner(id));
     let advice = view_with_actions(&advice, &audience, &|change| {
         cluster.run(id).map(|run| change.actions(&cluster, run, true)).unwrap_or_default()
@@ -113,6 +121,12 @@ fn advise(fork: Fork, run: RunId, query: &ExplainQuery) -> Advice {
     } else {
         forecast::explain(fork, run)
     }
+}
+
+/// Returns the bound of a serverless run, and the price of the VM that it waits for.
+fn find_serverless_price(state: &State, id: RunId) -> Option<(PriceBound, u64)> {
+    let settings = state.settings(id).filter(|settings| !settings.offers.is_empty())?;
+    Some((settings.price_bound, state.pool(state.run(id)?.pool)?.settings.size.hourly_price_micros))
 }
 
 fn waits_for_plain_share(state: &State, run: RunId) -> bool {

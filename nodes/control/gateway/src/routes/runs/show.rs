@@ -1,5 +1,7 @@
 //! Shows a run in full.
 
+mod vm;
+
 use super::defaults::list_defaults;
 use super::growth::{explain_growth, warn_of_unsaved_work};
 use crate::app::App;
@@ -153,7 +155,7 @@ pub(super) async fn load_details(app: &App, run: LiveRun, element: Option<u32>) 
     Ok(details)
 }
 
-/// Adds what the element uses at present, and what keeps it from yielding, if it is on a node.
+/// Adds the VM of the element, what it uses at present, and what keeps it from yielding, if it is on a node.
 async fn add_running_attempt(
     app: &App,
     run: &LiveRun,
@@ -162,6 +164,7 @@ async fn add_running_attempt(
     details: &mut RunDetails,
 ) -> ApiResult<()> {
     let ElementPosition::Placed { fence, node, .. } = position else { return Ok(()) };
+    details.vm = app.read(move |core| vm::describe_vm(core.state(), fence)).await?;
     details.notes.extend(explain_unproven_saves(app, run, slot.element).await?);
     if let Some(attempt) = details.attempts.iter_mut().find(|attempt| attempt.fence == fence.to_string()) {
         attempt.usage = use_view::running(app, node, fence);
@@ -350,6 +353,8 @@ fn details(
         checkpointed_at: None,
         save_count: None,
         cost: None,
+        vm: None,
+        resumes: run.is_known_to_resume,
         attempts: on_nodes().map(|attempt| view(run, attempt, position)).collect(),
         outputs: accepted.map(HistoryAttempt::outputs).unwrap_or_default(),
         remote_outputs: Vec::new(),

@@ -56,6 +56,8 @@ struct PolicyTeam {
     members: Vec<String>,
     closed: bool,
     default_for: Option<Vec<String>>,
+    max_price: f64,
+    vm_sizes: Vec<String>,
 }
 
 #[derive(Deserialize)]
@@ -170,7 +172,7 @@ impl PolicyRequest<'_> {
                 ))
             }
             PolicyKind::Pool => self.translate_pool(state, workspace, name, item.keys.clone()).await,
-            PolicyKind::Team => Ok(self.translate_team(state, workspace, name, parse(&item.keys)?)),
+            PolicyKind::Team => self.translate_team(state, workspace, name, parse(&item.keys)?),
             PolicyKind::Quota => self.translate_quota(state, workspace, parse(&item.keys)?).await,
             PolicyKind::Booking => self.translate_booking(state, workspace, name, parse(&item.keys)?),
         }
@@ -276,7 +278,13 @@ impl PolicyRequest<'_> {
         })
     }
 
-    fn translate_team(&self, state: &State, workspace: String, name: String, keys: PolicyTeam) -> PolicyStep {
+    fn translate_team(
+        &self,
+        state: &State,
+        workspace: String,
+        name: String,
+        keys: PolicyTeam,
+    ) -> ApiResult<PolicyStep> {
         let known = state.list_teams(&workspace).find(|(known, _)| *known == name);
         let known = known.map(|(_, team)| team.clone()).unwrap_or_default();
         let keep_present = |users: Vec<String>| {
@@ -291,10 +299,14 @@ impl PolicyRequest<'_> {
                 known.default_for.into_iter().filter(|user| !users.contains(user)).collect();
             change.default_for = keep_present(users);
         }
-        PolicyStep::new(
+        // Bounds that stay are left out, so that a policy without them applies during an upgrade.
+        let max_price = crate::routes::access::teams::parse_max_price(keys.max_price)?;
+        change.max_price = (max_price != known.max_price.unwrap_or(0)).then_some(max_price);
+        change.vm_sizes = Some(keys.vm_sizes).filter(|sizes| *sizes != known.vm_sizes);
+        Ok(PolicyStep::new(
             PolicyObject::Team(workspace, name),
             vec![ClientCommand::ChangeTeam(Box::new(change))],
-        )
+        ))
     }
 
     async fn translate_quota(

@@ -141,7 +141,13 @@ impl PolicyObject {
             PolicyObject::Team(workspace, name) => {
                 state.list_teams(workspace).find(|(known, _)| known == name).map(|(_, team)| {
                     let default_for = Some(&team.default_for).filter(|users| !users.is_empty());
-                    json!({"members": team.members, "closed": team.is_closed, "default_for": default_for})
+                    json!({
+                        "members": team.members,
+                        "closed": team.is_closed,
+                        "default_for": default_for,
+                        "max_price": team.max_price.map(tidegate_spec::HourlyPrice),
+                        "vm_sizes": Some(&team.vm_sizes).filter(|sizes| !sizes.is_empty()),
+                    })
                 })
             }
             PolicyObject::Quota(key) => state.run_quota().allowance(key).map(|allowance| {
