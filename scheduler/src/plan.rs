@@ -28,6 +28,7 @@ use crate::command::Place;
 use crate::ids::{NodeId, PoolId, RunId};
 use crate::index::{Index, Queue, TakenCapacity};
 use assertions::must_exist;
+use bookings::PlannedBooking;
 pub use cluster::{authority, membership, version};
 use moves::MoveCandidates;
 pub(crate) use moves::deadlines::behind_at;
@@ -46,6 +47,7 @@ pub(crate) use placement::timeline::{PoolInPass, PoolTimeline};
 use placement::unplaced::Unplaced;
 pub(crate) use queue::queue_walk::QueueWalk;
 pub(crate) use queue::shares::PoolShares;
+pub(crate) use quota::kept_quota::KeptQuota;
 pub(crate) use quota::reclaim::count_protected_borrowers;
 pub(crate) use scaling::node_count::{elements_on, elements_per_node};
 use scaling::node_request::NodeRequest;
@@ -161,15 +163,13 @@ impl<'a> PlanningPass<'a> {
         // A pool is also marked as changed when it is deleted.
         let Some(pool) = input.state.pool(id) else { return };
 
-        // Deadlines and bookings hold even while the cluster is drained, but nothing starts then.
-        stopping::drain_deadlines::vacate(input, index.pool_nodes(id), plan);
-        let bookings = bookings::list_planned(input, id);
-        bookings::enforce(input, &bookings, plan);
+        let bookings = keep_calendar(input, index, id, plan);
         if input.drain > DrainMode::No {
             give_notices(input, &bookings, plan);
-            scaling::scale::drain(input, index.pool_nodes(id), plan);
-            return;
+            return scaling::scale::drain(input, index.pool_nodes(id), plan);
         }
+
+        let unkept = growth.leave_kept_quota(index, id);
 
         // Elastic runs may be able to grow even if the queue is empty.
         let limit = limits.of(input, index, growth, pool.workspace, &plan.over_quota);
@@ -228,7 +228,7 @@ impl<'a> PlanningPass<'a> {
             self.kept.extend(&unplaced.kept);
         }
 
-        let scaled = ScaledPool { id, pool, nodes, queues, elastic, growth: open };
+        let scaled = ScaledPool { id, pool, nodes, queues, elastic, growth: open, unkept };
         for request in scaling::scale::scale(input, scaled, &unplaced, plan) {
             if let Some(gang) = request.gang {
                 pay_claim(view, gang, &[], growth, limit);
@@ -239,6 +239,15 @@ impl<'a> PlanningPass<'a> {
         // Backfill, preemption and the growth of other pools also depend on time, so plan again even if nothing happens.
         plan.waits |= !unplaced.is_empty() || unplaced.has_blocked;
     }
+}
+
+/// Enforces the deadlines of drains and the bookings of the pool `id`, and returns those bookings. Both hold even while
+/// the cluster is drained.
+fn keep_calendar(input: &PlanInput<'_>, index: &Index, id: PoolId, plan: &mut Plan) -> Vec<PlannedBooking> {
+    stopping::drain_deadlines::vacate(input, index.pool_nodes(id), plan);
+    let bookings = bookings::list_planned(input, id);
+    bookings::enforce(input, &bookings, plan);
+    bookings
 }
 
 /// Takes the quota and the slots of a new claim on `places`, or on new nodes, from what the later pools may use.

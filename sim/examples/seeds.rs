@@ -21,7 +21,7 @@ fn main() -> ExitCode {
     };
 
     let tally = simulate_all(&Sweep::new(first, seeds, SimulationOptions::default()));
-    println!("{tally}");
+    println!("{}{tally}", tally.coverage);
 
     let demands_coverage = tally.simulations >= FULL_SWEEP;
     let missing = tally.coverage.missing();

@@ -89,9 +89,8 @@ marks! {
     Backfilled = "something passed a run for which nodes are kept", true;
     OrderChanged = "a pool's order changed while runs waited", true;
     PoolMoved = "a pool with nodes went to another team", true;
-    /// A run was promoted to the next band. Not required, because that takes a day of waiting, and no simulation lasts
-    /// that long.
-    RunPromoted = "a run rose to the next band", false;
+    /// That takes a day of waiting, so only the simulation of starvation gets there.
+    RunPromoted = "a run rose to the next band", true;
     FullDisk = "a full disk refused work", true;
     OrphanReaped = "a VM that nobody knew was reaped", true;
     TwoVms = "two VMs were made for one node", true;
@@ -114,7 +113,7 @@ marks! {
     /// A latest start was checked beside runs of unknown duration. Not required, because forecasts give this bound only
     /// if they draw no duration in any pool, which is rare in a simulation.
     LatestStartBesideUnknownEnds = "a checked forecast depended on runs of unknown duration", false;
-    Postponed = "a run that was ahead of its deadline went back to low-priority VMs", false;
+    Postponed = "a run that was ahead of its deadline went back to low-priority VMs", true;
     StartedOnOtherOffer = "a serverless run started on a paid VM of another offer", true;
     LeftSpot = "a serverless run took a dedicated VM in place of a low-priority one", true;
     ReturnedToSpot = "a run returned to low-priority VMs at a save", true;
@@ -136,12 +135,10 @@ marks! {
     StartedBesideGpuOutage = "a run started beside a GPU that was out of service", true;
     StartedBesideOtherModel = "a run started beside a GPU that did not suit it", true;
     StartedOnChosenMachine = "a run with a choice of machines started", false;
-    StartedOnUnconfinedMachine = "a run started on a machine that takes one user", false;
+    StartedOnUnconfinedMachine = "a run started on a machine that takes one user", true;
     KeptToOneGpuModel = "a run kept to one model on a machine with several", true;
     ForeignGpuJudged = "the choice between a foreign GPU and others was checked", true;
     LinkedGpusJudged = "the choice of a linked pair of GPUs was checked", true;
-    /// The explorer checks these waits. The count is always 0, and exists because its JSON key is released.
-    RestrictedWaitJudged = "a wait beside bookings or restricted GPUs was checked", false;
     BookingRefused = "a booking was refused for a conflict", true;
     BookingMoved = "a booking by number got other GPUs", true;
     StartedBeforeBooking = "a run started that was to end before a booking", true;

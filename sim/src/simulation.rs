@@ -67,12 +67,12 @@ fn simulate_plainly(seed: u64, options: &SimulationOptions) -> SimulationResult 
             crate::simulate_ledger,
             crate::simulate_slow_disks,
             crate::simulate_slow_network,
-            crate::simulate_starvation,
         ]
         .into_iter()
         .map(|simulate| simulate(seed));
         let mut verdicts = std::iter::once(judge(&mut world, options)).chain(others);
-        verdicts.find(|verdict| !verdict.is_kept()).unwrap_or(SimulationVerdict::Kept)
+        let failure = verdicts.find(|verdict| !verdict.is_kept());
+        failure.unwrap_or_else(|| crate::starvation::judge_starvation(seed, &mut world.coverage))
     };
     let verdict = match catch_unwind(AssertUnwindSafe(all)) {
         Ok(verdict) => verdict,

@@ -5,12 +5,13 @@
 //! the training run.
 
 use crate::agent::report;
+use crate::coverage::{Coverage, Mark};
 use crate::quiet_cluster::QuietCluster;
 use crate::verdict::SimulationVerdict;
 use std::collections::BTreeMap;
 use tidegate_scheduler::command::{ClientCommand, PoolSettings, Submit};
 use tidegate_scheduler::event::What;
-use tidegate_scheduler::ids::{ContentId, DEFAULT_WORKSPACE, Fence, NodeId};
+use tidegate_scheduler::ids::{ContentId, DEFAULT_WORKSPACE, Fence, NodeId, RunId};
 use tidegate_scheduler::message::{End, FromWorker};
 use tidegate_scheduler::policy::{Backfill, PoolOptions};
 use tidegate_scheduler::resources::{Need, Resources, VmSize};
@@ -36,10 +37,19 @@ struct FloodedNode {
     agenda: BTreeMap<(Millis, Fence), (NodeId, bool)>,
     checkpoints: u8,
     confirms_progress: bool,
+    /// The time of each run's last promotion.
+    ranked_since: BTreeMap<RunId, Millis>,
+    /// How long each run that was promoted had been in its band.
+    promotions: Vec<Millis>,
 }
 
 /// Checks that a long, wide run waits for a bounded time under the policies that a seed draws.
 pub fn simulate_starvation(seed: u64) -> SimulationVerdict {
+    judge_starvation(seed, &mut Coverage::default())
+}
+
+/// Simulates like [`simulate_starvation`], and counts the promotions in `coverage`.
+pub(crate) fn judge_starvation(seed: u64, coverage: &mut Coverage) -> SimulationVerdict {
     let mut node = FloodedNode::new(Random::stream(seed, "starvation"));
     node.submit("probe", 2, 1);
     node.cluster.now = Millis::seconds(60);
@@ -60,6 +70,14 @@ pub fn simulate_starvation(seed: u64) -> SimulationVerdict {
             return SimulationVerdict::Stuck { what: vec![what] };
         }
     }
+
+    for waited in node.promotions {
+        coverage.mark(Mark::RunPromoted);
+        if waited < Millis(24 * HOUR) {
+            let broken = vec![format!("promotions are due: a run rose by a band after {waited}")];
+            return SimulationVerdict::Wrong { broken };
+        }
+    }
     SimulationVerdict::Kept
 }
 
@@ -78,7 +96,15 @@ impl FloodedNode {
             options,
         });
         let confirms_progress = random.below(4) > 0;
-        FloodedNode { cluster, random, agenda: BTreeMap::new(), checkpoints: 0, confirms_progress }
+        FloodedNode {
+            cluster,
+            random,
+            agenda: BTreeMap::new(),
+            checkpoints: 0,
+            confirms_progress,
+            ranked_since: BTreeMap::new(),
+            promotions: Vec::new(),
+        }
     }
 
     fn submit(&mut self, name: &str, count: u32, vcpu: u32) {
@@ -106,6 +132,10 @@ impl FloodedNode {
             {
                 self.agenda.retain(|(_, other), _| *other != fence);
                 self.end(node, fence, End::Stopped);
+            } else if let What::Promoted { run, .. } = what {
+                let now = self.cluster.now;
+                let queued = self.cluster.state().run(run).map_or(now, |run| run.queued);
+                self.promotions.push(now.since(self.ranked_since.insert(run, now).unwrap_or(queued)));
             }
         }
     }

@@ -204,6 +204,8 @@ impl WorkloadMix {
         let saves = random.chance(self.saves).then(|| Micros::millis(random.scale(500..=20_000)));
         let interval = draw::lab_features::draw_save_interval(assignment, &mut random);
         let interval = draw::elastic::find_save_interval(assignment).or(interval);
+        let (run, interval) = draw::deadlines::find_times(assignment)
+            .map_or((run, interval), |(run, saves)| (run, Some(saves)));
         // A run that checkpoints regularly has less work left each time that it resumes.
         let run = if interval.is_some() && assignment.checkpoint.is_some() {
             Micros(run.0 / u64::from(assignment.attempt.max(1)))

@@ -117,7 +117,8 @@ impl SimulatedWorld {
             controllers: BTreeMap::new(),
             cloud: Cloud::new(swarm.cloud, Random::stream(seed, "cloud")),
             vms: BTreeMap::new(),
-            are_machines_unconfined: options.are_machines_unconfined,
+            are_machines_unconfined: options.are_machines_unconfined
+                || Random::stream(seed, "confinement").below(10) == 0,
             requests: Vec::new(),
             reference: ReferenceReplica::new(&founders, swarm.limits.clone()),
             log: SimulationLog::new(options.log),

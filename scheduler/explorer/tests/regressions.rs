@@ -33,6 +33,27 @@ fn a_run_that_an_owners_start_frees_from_a_lending_limit_holds_up_the_queue() {
     assert_eq!(order, "uvywx");
 }
 
+/// The gang `w` needs three VMs once `u` ends. Of the later runs in the other pool, only the short one and the urgent one may
+/// use their quota until then.
+#[test]
+fn a_distant_reservation_keeps_the_quota_of_its_vms() {
+    let find_order = |other: &str| {
+        let text = format!(
+            "pool kind=scaling family\nnode gpus=1\nnode gpus=1\nnode gpus=1
+            pool kind=scaling family access=open\nnode gpus=1
+            vm-quota gpus=3
+            submit u time=3600
+            submit w nodes=3 time=600
+            submit x pool=2 {other}"
+        );
+        assert_properties_hold(&text);
+        String::from_iter(play_text(&text).decisions.iter().map(|decision| decision.run))
+    };
+    assert_eq!(find_order(""), "uwx");
+    assert_eq!(find_order("time=600"), "uxw");
+    assert_eq!(find_order("priority=high time=7200"), "uxw");
+}
+
 #[test]
 fn a_holder_recalls_only_the_borrower_that_it_needs() {
     assert_properties_hold(

@@ -557,4 +557,9 @@ pub enum Blocker {
         /// The milliseconds in which such a VM should be ready.
         boot_ms: u64,
     },
+    /// The free quota of the pool's VMs is kept for the gang `run`, whose start is reserved in the other `pool`.
+    VmQuotaKept {
+        pool: String,
+        run: String,
+    },
 }

@@ -1,10 +1,12 @@
 //! Finds every reason why a run waits.
 
 mod guarantee_rules;
+mod kept_quota;
 mod offers;
 mod relief;
 mod unavailable_nodes;
 
+pub(super) use kept_quota::write_kept_quota;
 pub(super) use offers::write_offer_reason;
 pub use relief::choose_main_reason;
 
@@ -125,6 +127,7 @@ fn add_capacity_reasons(
     let needs_nodes = of_nodes.iter().any(is_node_shortage);
     if (ahead > 0 || coming < shortfall) && (needs_nodes || !may_not_start) {
         add_growth_limits(state, present.moment(), found.pool, pool, shortfall, &mut of_growth);
+        of_growth.extend(kept_quota::find_kept_quota(present, run, found, shortfall));
         delay_retries(&mut of_growth, found.gang_at().since(present.now()));
     } else if !may_not_start && state.rentals().pool(found.pool).is_some() {
         // Report the last boot failure already: the VM that is booting takes minutes, and will probably fail in the

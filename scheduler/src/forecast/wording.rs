@@ -2,6 +2,7 @@
 
 use super::blocker::{Blocker, TeamShare};
 use super::booking_blockers::{build_booking_hint, write_booking_reason};
+use super::find_blockers::{write_kept_quota, write_offer_reason};
 use super::gpu_blockers::{build_gpu_hint, write_gpu_reason};
 use super::misfits::{write_named, write_outdated};
 use super::quota_blockers::{build_raise_hint, write_quota_reason};
@@ -104,75 +105,71 @@ impl Blocker {
     }
 
     fn write_reason(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        use Blocker as B;
         match self {
-            Self::Dependency { .. }
-            | Self::Concurrency { .. }
-            | Self::WorkspaceLimit { .. }
-            | Self::WorkspaceKept { .. }
-            | Self::Interrupted { .. }
-            | Self::Moved { .. }
-            | Self::InTime { .. }
-            | Self::Queue { .. }
-            | Self::Share { .. }
-            | Self::Held { .. } => self.write_run_reason(f),
-            Self::Capacity { .. } | Self::Gang { .. } | Self::Domain { .. } | Self::TooLarge { .. } => {
+            B::Dependency { .. }
+            | B::Concurrency { .. }
+            | B::WorkspaceLimit { .. }
+            | B::WorkspaceKept { .. }
+            | B::Interrupted { .. }
+            | B::Moved { .. }
+            | B::InTime { .. }
+            | B::Queue { .. }
+            | B::Share { .. }
+            | B::Held { .. } => self.write_run_reason(f),
+            B::Capacity { .. } | B::Gang { .. } | B::Domain { .. } | B::TooLarge { .. } => {
                 self.write_capacity_reason(f)
             }
-            Self::Kept { .. }
-            | Self::Grows { .. }
-            | Self::Booting { .. }
-            | Self::Silent { .. }
-            | Self::NodesDrained { .. }
-            | Self::Unfit { .. } => self.write_later_nodes_reason(f),
-            Self::PoolMax { .. }
-            | Self::Machines { .. }
-            | Self::Labels { .. }
-            | Self::Quota { .. }
-            | Self::QuotaLent { .. }
-            | Self::Reclaiming { .. }
-            | Self::GivingWay { .. }
-            | Self::Budget { .. }
-            | Self::Spending { .. }
-            | Self::BootFailed { .. }
-            | Self::Scarce { .. }
-            | Self::PoolDeleting { .. }
-            | Self::PoolDrained { .. }
-            | Self::Stopping => self.write_growth_reason(f),
-            Self::RunQuota { .. } | Self::RunBudget { .. } | Self::QuotaWithheld { .. } => {
-                write_quota_reason(f, self)
-            }
-            Self::PersonalShare { .. }
-            | Self::OwnerFirst { .. }
-            | Self::Reclaims { .. }
-            | Self::Protected { .. }
-            | Self::Preempting { .. }
-            | Self::Yielded { .. }
-            | Self::AwaitsYield { .. }
-            | Self::AwaitsMove { .. }
-            | Self::AwaitsShrink { .. }
-            | Self::OwnRunFirst { .. }
-            | Self::LimitRule { .. }
-            | Self::KeptForGpus { .. } => write_sharing_reason(f, self),
-            Self::GpuOutOfService { .. } | Self::NoSuchGpus { .. } | Self::MixedGpuModels { .. } => {
+            B::Kept { .. }
+            | B::Grows { .. }
+            | B::Booting { .. }
+            | B::Silent { .. }
+            | B::NodesDrained { .. }
+            | B::Unfit { .. } => self.write_later_nodes_reason(f),
+            B::PoolMax { .. }
+            | B::Machines { .. }
+            | B::Labels { .. }
+            | B::Quota { .. }
+            | B::QuotaLent { .. }
+            | B::Reclaiming { .. }
+            | B::GivingWay { .. }
+            | B::Budget { .. }
+            | B::Spending { .. }
+            | B::BootFailed { .. }
+            | B::Scarce { .. }
+            | B::PoolDeleting { .. }
+            | B::PoolDrained { .. }
+            | B::Stopping => self.write_growth_reason(f),
+            B::RunQuota { .. } | B::RunBudget { .. } | B::QuotaWithheld { .. } => write_quota_reason(f, self),
+            B::PersonalShare { .. }
+            | B::OwnerFirst { .. }
+            | B::Reclaims { .. }
+            | B::Protected { .. }
+            | B::Preempting { .. }
+            | B::Yielded { .. }
+            | B::AwaitsYield { .. }
+            | B::AwaitsMove { .. }
+            | B::AwaitsShrink { .. }
+            | B::OwnRunFirst { .. }
+            | B::LimitRule { .. }
+            | B::KeptForGpus { .. } => write_sharing_reason(f, self),
+            B::GpuOutOfService { .. } | B::NoSuchGpus { .. } | B::MixedGpuModels { .. } => {
                 write_gpu_reason(f, self)
             }
-            Self::Booked { .. } | Self::OwnBooking { .. } | Self::Deferred { .. } => {
-                write_booking_reason(f, self)
-            }
-            Self::OtherOffers { .. }
-            | Self::BootingElsewhere { .. }
-            | Self::KeptRental { .. }
-            | Self::PriceBound { .. } => super::find_blockers::write_offer_reason(f, self),
-            Self::Shortage { .. } => write_shortage(f, self),
-            Self::FallbackNotDue { pools, left_ms } => super::fallbacks::write_delay(f, pools, *left_ms),
-            Self::CannotMove { pools, obstacle } => super::fallbacks::write_obstacle(f, pools, *obstacle),
-            Self::NamedMachines { .. } => write_named(f, self),
-            Self::OutdatedAgents { machines, others } => write_outdated(f, machines, *others),
-            Self::Milestones { awaited } => write!(f, "it starts once {}", format_milestones(awaited)),
-            Self::ShortFirst { predicted_ms } => super::overtaking::write_short_first(f, *predicted_ms),
-            Self::Scattered { pool, team, .. } => super::scattered_runs::write_reason(f, pool, team),
-            Self::Standby => f.write_str(crate::action::STANDBY),
-            Self::Provider { provider, problem } => write!(f, "provider {provider}: {problem}"),
+            B::Booked { .. } | B::OwnBooking { .. } | B::Deferred { .. } => write_booking_reason(f, self),
+            B::OtherOffers { .. } | B::BootingElsewhere { .. } => write_offer_reason(f, self),
+            B::KeptRental { .. } | B::PriceBound { .. } => write_offer_reason(f, self),
+            B::VmQuotaKept { pool, run } => write_kept_quota(f, pool, run),
+            B::Shortage { .. } => write_shortage(f, self),
+            B::FallbackNotDue { pools, left_ms } => super::fallbacks::write_delay(f, pools, *left_ms),
+            B::CannotMove { pools, obstacle } => super::fallbacks::write_obstacle(f, pools, *obstacle),
+            B::NamedMachines { .. } => write_named(f, self),
+            B::OutdatedAgents { machines, others } => write_outdated(f, machines, *others),
+            B::Milestones { awaited } => write!(f, "it starts once {}", format_milestones(awaited)),
+            B::ShortFirst { predicted_ms } => super::overtaking::write_short_first(f, *predicted_ms),
+            B::Scattered { pool, team, .. } => super::scattered_runs::write_reason(f, pool, team),
+            B::Standby => f.write_str(crate::action::STANDBY),
+            B::Provider { provider, problem } => write!(f, "provider {provider}: {problem}"),
         }
     }
 

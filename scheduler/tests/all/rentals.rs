@@ -4,6 +4,7 @@ mod announcements;
 mod build_tools;
 mod clocks;
 mod deletions;
+mod kept_quota;
 mod lookups;
 mod one_zone;
 mod overuse;

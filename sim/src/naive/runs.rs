@@ -91,6 +91,18 @@ pub(crate) fn requestable_nodes(state: &State, id: PoolId, now: Millis) -> u32 {
     u32::try_from(available / u64::from(pool.settings.size.capacity.vcpu)).unwrap_or(u32::MAX).min(open)
 }
 
+/// Returns how many nodes the pool `id` has to request if its runs need them. It may leave all its quota to the pinned gang
+/// of another pool in its region.
+pub(crate) fn count_certain_nodes(state: &State, id: PoolId, now: Millis) -> u32 {
+    let region = state.pool(id).map(|pool| &pool.settings.region);
+    let may_keep = |(other, pool): (PoolId, &Pool)| {
+        other != id
+            && Some(&pool.settings.region) == region
+            && pool.pinned_run.and_then(|run| state.run(run)).is_some_and(is_gang)
+    };
+    if state.pools().any(may_keep) { 0 } else { requestable_nodes(state, id, now) }
+}
+
 /// Returns how many nodes `pool` keeps: its minimum, or its busy nodes plus its headroom if that is more. Nodes in
 /// `starts_on` count as busy.
 pub(crate) fn nodes_to_keep(state: &State, id: PoolId, pool: &Pool, starts_on: &BTreeSet<NodeId>) -> u32 {

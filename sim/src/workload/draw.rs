@@ -2,6 +2,7 @@
 
 mod capacity;
 mod controls;
+pub(super) mod deadlines;
 pub(super) mod elastic;
 mod fallbacks;
 pub(crate) mod lab_features;
@@ -51,6 +52,7 @@ pub fn plan(seed: u64, mix: &WorkloadMix, span: Micros) -> Vec<PlannedRequest> {
     planned.extend(stalls::draw(seed, mix, span));
     planned.extend(fallbacks::draw(seed, mix, span));
     planned.extend(savings::draw(seed, mix, span));
+    planned.extend(deadlines::draw(seed, mix, span));
     planned.extend(elastic::draw(seed, mix, span));
     planned.extend(lab_features::add(seed, mix, span, shared_nodes::draw(seed, mix, span)));
     machine_choices::add(seed, &mut planned);

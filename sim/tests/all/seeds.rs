@@ -71,6 +71,13 @@ fn a_node_whose_drain_takes_too_long_counts_for_its_pool() {
 }
 
 #[test]
+fn claims_hold_and_stops_cease() {
+    for seed in [151_000_073, 151_000_074, 151_000_157, 151_000_246, 808_000_031] {
+        assert_promises_kept(seed);
+    }
+}
+
+#[test]
 fn run_trees_keep_their_invariants() {
     for seed in 0..40 {
         let verdict = tidegate_sim::simulate_trees(seed);

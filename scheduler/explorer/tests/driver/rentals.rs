@@ -212,13 +212,30 @@ impl CaseDriver<'_> {
         i64::from(limit) - rented.map(|(node, _)| i64::from(node.gpus.count())).sum::<i64>()
     }
 
+    /// Returns whether a gang waits in another pool that shares the quota of `pool`, and that may keep it for the gang.
+    fn may_keep_quota_from(&self, pool: usize) -> bool {
+        let cluster = &self.cluster;
+        self.count_spare_quota(pool) != i64::MAX
+            && cluster.list_waiting().any(|run| {
+                let other = cluster.runs[run].pool;
+                other != pool
+                    && cluster.job(run).min_size > 1
+                    && cluster.pools[other].shares_family
+                    && cluster.pools[other].is_spot == cluster.pools[pool].is_spot
+            })
+    }
+
     /// Tells the specification on which VMs the scheduler need not count.
     fn mark_unready_nodes(&mut self) {
         let mut unready = GpuSet::NONE;
         for pool in
             (0..self.pool_ids.len()).filter(|pool| self.case.supplies[*pool] == CaseSupply::ScalingVms)
         {
-            let mut spare = if self.has_shortage() { 0 } else { self.count_spare_quota(pool) };
+            let mut spare = if self.has_shortage() || self.may_keep_quota_from(pool) {
+                0
+            } else {
+                self.count_spare_quota(pool)
+            };
             for node in self.list_nodes(pool) {
                 let is_vacant = self.node_ids[node].is_none();
                 if is_vacant {
@@ -233,6 +250,8 @@ impl CaseDriver<'_> {
             }
         }
         self.cluster.unready = unready;
+        let vacant = (0..self.node_ids.len()).filter(|node| self.node_ids[*node].is_none());
+        self.cluster.unrented = vacant.map(GpuSet::all_of).collect();
     }
 
     /// Records that something has happened which the scheduler could not foresee when it rented the present VMs.

@@ -22,6 +22,8 @@ pub(crate) struct TinyCluster {
     /// The GPUs and hosts of the VMs that the scheduler need not count on: they are booting, being deleted or drained for
     /// another pool, or the provider's stock or the quota of their family may not allow them.
     pub(crate) unready: GpuSet,
+    /// The GPUs and hosts of the VMs that have not been requested.
+    pub(crate) unrented: GpuSet,
     /// The GPUs of nodes that are evicted, or past the deadline of a drain.
     pub(crate) leaving: GpuSet,
     /// The GPUs and hosts of the nodes that cannot confine runs, and so take one user at a time.

@@ -173,9 +173,11 @@ impl TinyCluster {
         };
         let unlent: u32 = (0..TEAMS).filter(|team| *team != self.job(run).team).map(count_unlent).sum();
 
-        // An evicted VM can be replaced, so its GPUs may count as left for their owner.
+        // A VM that is evicted or being deleted can be replaced, so its GPUs may count as left for their owner.
         let is_left = |node: &TinyNode| {
-            reading == RuleReading::May && self.pools[node.pool].is_rented && node.gpus.overlaps(self.leaving)
+            reading == RuleReading::May
+                && self.pools[node.pool].is_rented
+                && node.gpus.overlaps(self.leaving | self.unready)
         };
         let find_usable =
             |node: &TinyNode| if is_left(node) { node.gpus } else { node.gpus - self.out_of_service };

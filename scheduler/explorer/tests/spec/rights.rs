@@ -183,6 +183,12 @@ impl TinyCluster {
         is_due || !self.runs[unit.run].has_checkpoint
     }
 
+    /// Returns whether `way` may be open only just after a save, which would be too old once a new VM has booted.
+    fn needs_fresh_save(&self, way: &GivingWay<'_>) -> bool {
+        matches!(way.kind, NoticeKind::Yield | NoticeKind::Move)
+            || (way.kind == NoticeKind::Shrink && way.unit.saved == Some(self.now))
+    }
+
     /// A single run moves just after a save: within a sixtieth of the time for which it had run then.
     fn may_move(&self, unit: &RunningUnit) -> bool {
         let Some(saved) = unit.saved else { return false };
@@ -331,10 +337,13 @@ impl TinyCluster {
         let active = self.bookings.iter().filter(|booking| {
             booking.from <= self.now + delay.unwrap_or(0) && !booking.is_held_by(self.job(run))
         });
-        let barred: GpuSet = active
+        let mut barred: GpuSet = active
             .filter(|_| has_holder && reading == RuleReading::Must)
             .map(|booking| booking.gpus)
             .collect();
+        if reading == RuleReading::Must && ways.iter().any(|way| self.needs_fresh_save(way)) {
+            barred = barred | self.unrented;
+        }
         let mut outcomes = Vec::new();
         for &(ref cluster, is_in_place) in &restarted {
             let placements = list_placements(cluster, run, size)

@@ -171,9 +171,15 @@ impl TinyCluster {
                 })
             });
             self.runs[run].reserved_since =
-                (is_first && !self.is_at_limit(run, RuleReading::Must)).then_some(since);
+                (is_first && !self.is_at_limit(run, RuleReading::Must) && !self.lacks_slots(run))
+                    .then_some(since);
             self.runs[run].reserved_start = start.map(|(start, _)| start);
         }
+    }
+
+    /// A run that lacks slots of its workspace gets no reservation.
+    fn lacks_slots(&self, run: usize) -> bool {
+        i64::from(self.job(run).min_size) > self.count_free_slots(run, RuleReading::Must)
     }
 
     /// If `first` is ahead of all waiting runs of its pool, the units that have `started` behind it must not delay it.
@@ -185,12 +191,9 @@ impl TinyCluster {
     ) -> Option<PropertyBreach> {
         let is_rival = |run: &usize| *run != first && self.runs[*run].pool == self.runs[first].pool;
         let is_new = |unit: &RunningUnit| started.iter().any(|new| new.id == unit.id);
-        // A run that lacks slots of its workspace gets no reservation.
-        let lacks_slots =
-            i64::from(self.job(first).min_size) > self.count_free_slots(first, RuleReading::Must);
         // A deferred run enters the queue in the same instant as another run starts, and either may come first.
         if self.is_future_uncertain(started, before)
-            || lacks_slots
+            || self.lacks_slots(first)
             || self.runs[first].queued == self.now
             || !started.iter().any(|unit| is_rival(&unit.run))
         {

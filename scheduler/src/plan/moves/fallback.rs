@@ -195,6 +195,9 @@ impl<'a, 'm> Mover<'a, 'm> {
     }
 
     fn waits_for_nodes(&mut self, id: RunId) -> bool {
+        if let Some(run) = self.input.state.run(id) {
+            self.moves.growth.leave_kept_quota(self.moves.index, run.pool);
+        }
         waits_for_nodes(self.input, id, self.moves.index.nodes(), &mut self.moves.growth)
     }
 

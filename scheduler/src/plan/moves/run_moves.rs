@@ -9,6 +9,7 @@ use crate::mutants::{self, Mutant};
 use crate::plan::offers::PRICE_FACTOR;
 use crate::plan::pass::{Plan, PlanInput};
 use crate::plan::placement::constraints::PoolConstraints;
+use crate::plan::quota::kept_quota::KeptQuota;
 use crate::plan::scaling::node_count::elements_per_node;
 use crate::plan::scaling::pool_growth::Growth;
 use crate::plan::scaling::scale::must_probe;
@@ -310,7 +311,9 @@ impl<'a> RunMoves<'a> {
         let obstacle =
             if self.has_quota_in(to, id, &demand) { MoveObstacle::Full } else { MoveObstacle::Quota };
         let on_empty_nodes = demand.members.div_ceil(elements_per_node(pool.capacity(), &demand.need));
-        let max_nodes = self.count_open_nodes(to, pool).min(on_empty_nodes.into());
+        let kept = KeptQuota::find(self.input, self.index, to);
+        let unkept = kept.map_or(u64::MAX, |kept| kept.count_nodes_for(id, run));
+        let max_nodes = self.count_open_nodes(to, pool).min(on_empty_nodes.into()).min(unkept);
         if max_nodes == 0 && !self.may_have_room(to, &demand, plan) {
             return Err(obstacle);
         }

@@ -71,6 +71,14 @@ impl NodeRequest {
         }
     }
 
+    /// Lowers the request to the one node with which a pool probes its provider. A gang claims it only if it needs no other.
+    pub(crate) fn cut_to_probe(&mut self) {
+        self.gang = self.gang.filter(|_| self.batch == 1);
+        self.unclaimed = u64::from(self.unclaimed == self.nodes);
+        self.batch = 1;
+        self.nodes = 1;
+    }
+
     /// Returns the number of vCPUs in one batch.
     pub(crate) fn batch_vcpu(&self) -> u64 {
         self.vcpu * self.batch

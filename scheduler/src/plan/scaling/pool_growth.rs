@@ -4,9 +4,11 @@ use super::node_count::elements_per_node;
 use crate::command::Place;
 use crate::demand::Demand;
 use crate::ids::{PoolId, RunId};
+use crate::index::Index;
 use crate::plan::assertions::must_exist;
 use crate::plan::pass::PlanInput;
 use crate::plan::placement::eligibility::Eligibility;
+use crate::plan::quota::kept_quota::KeptQuota;
 use crate::plan::scenario::PoolScenario;
 use crate::state::pools::Pool;
 use crate::state::run_quota::RunQuotas;
@@ -35,6 +37,18 @@ impl<'a> Growth<'a> {
             places => state.list_holdings_at(id, pool, run.need, places),
         };
         self.quota.charge_claim(&state.find_subject(id, pool), &holdings, self.input.moment());
+    }
+
+    /// Lowers the growth of the pool `id` by the quota that is kept for gangs of other pools. Returns how many nodes its
+    /// queue may request at most.
+    pub(crate) fn leave_kept_quota(&mut self, index: &Index, id: PoolId) -> u64 {
+        let Some((pool, kept)) = self.input.state.pool(id).zip(KeptQuota::find(self.input, index, id)) else {
+            return u64::MAX;
+        };
+        let allowed = kept.count_nodes_for_queue(index, id);
+        let open = self.nodes(id, pool).min(allowed);
+        self.open.insert(id, open);
+        allowed
     }
 
     /// Returns the number of further nodes that `pool` could request now.

@@ -87,7 +87,7 @@ pub(super) fn choose_rentals(
     below_min: u64,
     plan: &mut Plan,
 ) -> WantedNodes {
-    let ScaledPool { id, pool, nodes, queues, elastic, growth } = scaled;
+    let ScaledPool { id, pool, nodes, queues, elastic, growth, .. } = scaled;
     let view = PoolInPass { input, id, pool, nodes };
 
     // The serverless queue rents for the single runs of an offer's pool.

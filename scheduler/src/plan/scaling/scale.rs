@@ -31,6 +31,8 @@ pub(crate) struct ScaledPool<'a> {
     pub(crate) elastic: &'a [RunId],
     /// The number of further nodes that the pool could request now.
     pub(crate) growth: u64,
+    /// The number of nodes that it may request without the quota that is kept for other pools.
+    pub(crate) unkept: u64,
 }
 
 /// Releases nodes that are not needed, and returns the pool's requests: one batch for each gang, then single nodes for all
@@ -262,7 +264,8 @@ fn plan_node_requests(
         || unplaced.scattered.is_some()
         || unplaced.elastic_nodes + unplaced.nodes_for_stops > 0;
     let open = u64::from(pool.settings.max_instances.saturating_sub(pool.nodes))
-        .min(state.affordable(id, input.wall));
+        .min(state.affordable(id, input.wall))
+        .min(scaled.unkept.max(below_min));
     if !needs_nodes || open == 0 || state.pool_drain(id).is_some() {
         return Vec::new();
     }
@@ -284,12 +287,12 @@ fn plan_node_requests(
     let plain = NodeRequest::new(input, id, pool, serving, nodes);
     let request = |nodes, batch| NodeRequest { nodes, batch, ..plain.clone() };
 
+    let mut requests = list_requests(wanted, below_min, unplaced.nodes_for_stops > 0, request);
     if is_probing {
-        let wants_any = wanted.singles > 0 || wanted.optional > 0 || !wanted.gangs.is_empty();
-        return if wants_any { vec![request(1, 1)] } else { Vec::new() };
+        requests.truncate(1);
+        requests.iter_mut().for_each(NodeRequest::cut_to_probe);
     }
-
-    list_requests(wanted, below_min, unplaced.nodes_for_stops > 0, request)
+    requests
 }
 
 /// Turns `wanted` into requests, the most urgent first. `request` makes a plain one of a number of nodes and a batch size.

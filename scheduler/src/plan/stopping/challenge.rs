@@ -202,9 +202,7 @@ impl StopStage<'_> {
             return Some(members.div_ceil(per_node).into());
         }
 
-        let may_rent = run.gang_at() <= input.now
-            && demand.topology != Topology::Required
-            && demand.members <= self.unplaced.limit.of(input.state, id);
+        let may_rent = run.gang_at() <= input.now && demand.topology != Topology::Required;
         if !may_rent || demand.members <= on_new_nodes {
             return None;
         }

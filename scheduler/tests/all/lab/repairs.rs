@@ -59,7 +59,7 @@ fn a_waiting_gang_gets_another_size_within_the_limits_of_its_pool() {
     set_options(&mut cluster, |options| options.rules.limits.nodes = Some(3));
     submit(&mut cluster, build_job("single", "ann", 2));
     submit(&mut cluster, build_gang("wide", "ann", 3, 2));
-    for (name, members) in [("wide", 4), ("wide", 0), ("single", 2)] {
+    for (name, members) in [("wide", 4), ("wide", 1), ("wide", 0), ("single", 2)] {
         assert!(
             repair(&mut cluster, name, |repair| repair.members = Some(members)).is_err(),
             "{name} {members}"

@@ -58,17 +58,16 @@ fn leaves_nodes(state: &State, id: RunId, silent: &BTreeSet<NodeId>, now: Millis
         && !may_be_held_up(state, id, run.pool, silent, new_nodes)
 }
 
-/// Returns `true` if `pool` does not backfill, and another of its waiting runs could not start even on `new_nodes`. The
-/// pool requests no node for the runs behind that one.
+/// Returns `true` if `pool` may request no node for run `id` because of another waiting run: a gang, whose reservation can
+/// count on the `new_nodes`, or, without backfill, a run that could not start even on them.
 fn may_be_held_up(state: &State, id: RunId, pool: PoolId, silent: &BTreeSet<NodeId>, new_nodes: u32) -> bool {
-    let is_stuck = |(other, run): (RunId, &Run)| {
+    let backfills = state.pool(pool).is_some_and(|pool| pool.settings.policy.backfill != Backfill::None);
+    state.runs().iter().any(|(other, run)| {
         other != id
             && run.pool == pool
             && runs::startable(run) > 0
-            && !fits(state, other, pool, silent, new_nodes)
-    };
-    state.pool(pool).is_some_and(|pool| pool.settings.policy.backfill == Backfill::None)
-        && state.runs().iter().any(is_stuck)
+            && (runs::is_gang(run) || !(backfills || fits(state, other, pool, silent, new_nodes)))
+    })
 }
 
 /// Returns `true` if `to` is the run's home pool, or a fallback of its home or current pool whose delay has passed.
@@ -129,7 +128,7 @@ fn find_fault(at: &AppliedEntry<'_>, id: RunId, to: PoolId) -> Option<&'static s
     }
 
     // Also use the state after the entry, because a budget may have run out or been renewed since the previous entry.
-    let is_open = requestable_nodes(at.after, run.pool, now) > 0;
+    let is_open = [before, at.after].iter().all(|state| runs::count_certain_nodes(state, run.pool, now) > 0);
     // The entry's own starts may have taken the run's quota, or the ready nodes that a gang needs beside the new ones.
     let has_quota = |pool| !NaiveRunQuota::for_pass(at.after, at.after.moment()).forbids(at.after, id, pool);
     let has_room = fits(at.after, id, run.pool, silent, count_new_nodes(before, run.pool, now))

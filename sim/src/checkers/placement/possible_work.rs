@@ -265,7 +265,7 @@ fn scan_queue(state: &State, id: PoolId, pool: &Pool, context: &ScanContext<'_>)
         .filter(|first| first.run.gang_at() <= now && (queue.len() == 1 || !constraints.has_owners()))?;
     let missing = count_missing_nodes(pool, &constraints, first.run, &list_places(first.run))?;
     let is_possible =
-        (1..=runs::requestable_nodes(state, id, now).into()).contains(&missing.saturating_sub(coming));
+        (1..=runs::count_certain_nodes(state, id, now).into()).contains(&missing.saturating_sub(coming));
     is_possible.then_some(Admissible::Complete(first.id))
 }
 

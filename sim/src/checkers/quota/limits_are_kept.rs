@@ -112,9 +112,6 @@ impl Checker for LimitsAreKept {
             |id: &RunId| runs::has_paid_claim(at.before, *id) && self.outdated_claims.contains(id);
         let mut broken = judge(&started.filter(|id| !is_exempt(id)).collect(), at.after, coverage);
         self.outdated_claims.retain(|id| at.after.claim(*id).is_some());
-        if at.changes.events.iter().any(|event| matches!(event.what, What::Promoted { .. })) {
-            coverage.mark(Mark::RunPromoted);
-        }
         if is_due(at.index, at.after) {
             check_counters(at.after, &mut broken);
         }

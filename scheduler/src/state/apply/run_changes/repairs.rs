@@ -98,8 +98,11 @@ impl State {
             ))
         } else if !is_fresh || self.claim(id).is_some() {
             Err(refuse(run, "it has started before or is about to, so its number of nodes is fixed"))
-        } else if !(1..=agreed::MEMBERS).contains(&members) {
-            Err(refuse(run, &format!("it can have 1 to {} nodes", agreed::MEMBERS)))
+        } else if !(2..=agreed::MEMBERS).contains(&members) {
+            Err(refuse(
+                run,
+                &format!("it can have 2 to {} nodes; for one node, submit it again", agreed::MEMBERS),
+            ))
         } else {
             Ok(())
         }
