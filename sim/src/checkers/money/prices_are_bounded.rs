@@ -5,7 +5,7 @@ use crate::checkers::placement::steady_pool::list_starts;
 use crate::checkers::{AppliedEntry, Checker};
 use crate::coverage::{Coverage, Mark};
 use crate::naive::capacity::hosted;
-use crate::naive::offers::{count_returning, find_asked_tier, find_cheapest, list_takers};
+use crate::naive::offers::{count_returning, find_asked_tier, find_cheapest, is_serverless, list_takers};
 use crate::naive::runs::startable;
 use tidegate_scheduler::State;
 use tidegate_scheduler::command::{Command, PlanCommand};
@@ -34,6 +34,13 @@ fn is_for_savings(at: &AppliedEntry<'_>, id: PoolId, pool: &Pool) -> bool {
     at.commands.iter().any(is_target) || count_returning(at.before, pool) > 0
 }
 
+/// Returns whether the entry moves a run without offers to `id`, as for its deadline. Such a run has no cheapest offer.
+fn is_for_guest(at: &AppliedEntry<'_>, id: PoolId) -> bool {
+    at.commands.iter().any(|command| {
+        matches!(command, Command::Plan(PlanCommand::Move { run, pool }) if *pool == id && !is_serverless(at.before, *run))
+    })
+}
+
 /// Returns whether the run `id` starts on a dedicated `node`, although it has asked for low-priority VMs.
 fn leaves_spot(state: &State, id: RunId, node: NodeId) -> bool {
     let pool = state.node(node).and_then(|node| state.pool(node.pool));
@@ -56,6 +63,7 @@ impl Checker for PricesAreBounded {
             ) = command
                 && let Some(pool) = state.pool(*id).filter(|pool| pool.offer.is_some())
                 && !is_affordable(state, *id, pool)
+                && !is_for_guest(at, *id)
                 && !is_for_savings(at, *id, pool)
             {
                 problems.push(format!(
