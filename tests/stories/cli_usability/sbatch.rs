@@ -239,6 +239,16 @@ fn a_long_script_and_one_in_latin_1_run_unchanged() -> Result<()> {
 }
 
 #[test]
+fn a_script_with_a_byte_order_mark_is_refused() -> Result<()> {
+    let cluster = TestCluster::up()?;
+    let lines = r#"printf '\357\273\277#!/bin/sh\n' > marked.sh; echo '#!/bin/sh' | iconv -t utf16 > wide.sh
+        sbatch marked.sh 2>&1 || true; sbatch wide.sh 2>&1 || true"#;
+    let printed = run_stdout(&cluster, &format!("{LINKS}\n{lines}"))?;
+    assert_contains(&printed, &["starts with a byte order mark", "is UTF-16; save it as UTF-8"]);
+    Ok(())
+}
+
+#[test]
 fn a_job_that_depends_on_a_failed_one_is_accepted_and_cancelled() -> Result<()> {
     let cluster = TestCluster::up()?;
     let lines = r#"failed=$(sbatch --parsable --wait --wrap false || true)

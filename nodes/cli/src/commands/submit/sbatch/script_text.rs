@@ -40,6 +40,12 @@ impl ScriptText {
                     .to_owned(),
             ));
         }
+        if bytes.starts_with("\u{feff}".as_bytes()) {
+            return Err(CliError::Usage(
+                "the script starts with a byte order mark, which hides its `#!` line; save it as UTF-8 without BOM".to_owned(),
+            ));
+        }
+
         let text = String::from_utf8_lossy(&bytes).into_owned();
         let is_utf8 = text.as_bytes() == bytes;
         Ok(ScriptText { bytes: (!is_utf8 || bytes.len() > MAX_COMMAND_BYTES).then_some(bytes), text })
