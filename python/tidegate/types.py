@@ -191,7 +191,6 @@ class SpendingView(TypedDict):
     max_hourly_cost: NotRequired[float | None]
     max_monthly_cost: NotRequired[float | None]
     monthly_cost: float
-    stop_at_limit: NotRequired[bool]
 
 
 class RentalView(TypedDict):
@@ -435,10 +434,15 @@ BandName = Literal["low", "medium", "high"]
 
 class CostView(TypedDict):
     boot: float
+    failed_boots: NotRequired[float]
     idle: float
     lost: float
+    merge_saving: NotRequired[float]
+    spot_saving: NotRequired[float]
     total: float
+    unstarted_gangs: NotRequired[float]
     vm_seconds: float
+    without_work: NotRequired[float]
     work: float
 
 

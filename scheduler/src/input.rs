@@ -189,4 +189,6 @@ pub enum ProviderEvent {
     /// The VM has ended because its runs took all its memory. The `suspects` were above their requests, so they fail, and
     /// the other attempts are lost. An attempt that was alone on the VM always fails.
     OutOfMemory { reason: String, suspects: Vec<Fence> },
+    /// The cloud has stopped billing the VM, this long `ago`. Report this before the end of the VM.
+    BillingEnded { ago: Millis },
 }

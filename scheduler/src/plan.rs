@@ -268,6 +268,7 @@ fn prepare_pass(input: &PlanInput<'_>, index: &Index, plan: &mut Plan) {
     quota::over_quota::shed(input, plan);
     quota::over_quota::enforce_caps(input, index, plan);
     quota::over_quota::shed_unpaid(input, index, plan);
+    quota::over_quota::shed_overpriced(input, plan);
     scaling::serverless_pools::keep_warm(input, index, plan);
     placement::claims::release_unused(input, plan);
     queue::deferred::begin_due_runs(input, plan);

@@ -15,6 +15,7 @@ mod calls;
 mod known_vm;
 mod reconciler;
 mod responses;
+mod spread;
 mod zones;
 
 pub use calls::{CallFailure, CloudAnswer, CloudCall, FailureKind, ListedVm, Pacing, VmEnd, VmState};

@@ -308,6 +308,7 @@ impl Cloud {
         ListedVm {
             end: if state == VmState::Live { None } else { self.vms[&id].end.clone() },
             id: id.to_string(),
+            unbilled_for: None,
             node,
             state,
             zone: node

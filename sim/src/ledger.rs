@@ -108,7 +108,7 @@ impl LedgerWorld {
         let limits = SpendingLimits {
             hourly: Some(random.between(1..=6) * HOURLY_PRICE),
             monthly: Some(random.scale(500..=50_000) * SECOND_PRICE),
-            is_cap: random.flip(),
+            ..SpendingLimits::default()
         };
         let mut controller = RentingController::new();
         for command in set_up(limits, &mut random) {

@@ -120,7 +120,7 @@ impl StandInCloud {
             }
         };
         format!(
-            "[providers.sky]\nkind = '{}'\n{own}\ncredentials.keys = '{}'\n{}",
+            "[providers.sky]\nkind = '{}'\n{own}\ncredentials.keys = '{}'\nmax_hourly_cost = 'none'\n{}",
             self.kind,
             self.keys(),
             self.addresses()

@@ -161,4 +161,9 @@ pub enum Observation {
         node: NodeId,
         missing: BuildTools,
     },
+    /// The cloud has stopped billing the VM of a rented node, this long `ago`.
+    BillingEnded {
+        node: NodeId,
+        ago: Millis,
+    },
 }

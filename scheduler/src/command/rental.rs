@@ -35,7 +35,7 @@ pub enum RentalCommand {
     },
     /// Creates or changes a pool whose `region` is the name of an account.
     ApplyPool { settings: PoolSettings, terms: RentalTerms },
-    /// Sets the price of the pool's next VMs, in millionths of a US dollar an hour.
+    /// Sets the price of the pool's next VMs, and of its low-priority VMs, in millionths of a US dollar an hour.
     SetPrice { pool: PoolId, price: u64 },
     /// Records that a VM has joined the cluster. The controller has already verified the VM's token.
     Join {
@@ -48,6 +48,8 @@ pub enum RentalCommand {
     RenewImage { pool: PoolId, withdrawn: String, image: String },
     /// Removes a released node, although its cloud has not confirmed that its VM is gone.
     Forget { node: NodeId },
+    /// Sets what a VM of a low-priority pool would cost as a dedicated one, in millionths of a US dollar an hour.
+    SetDedicatedPrice { pool: PoolId, price: u64 },
 }
 
 impl RentalCommand {
@@ -57,6 +59,8 @@ impl RentalCommand {
             RentalCommand::RenewImage { .. } | RentalCommand::Forget { .. } => version::VM_LIFECYCLE,
             RentalCommand::ApplyPool { terms, .. } if terms.image_source.is_some() => version::VM_LIFECYCLE,
             RentalCommand::SetAccount { terms, .. } if !terms.serverless.is_empty() => version::OFFERS,
+            RentalCommand::SetAccount { terms, .. } if terms.image_hash != 0 => version::OFFERS,
+            RentalCommand::SetDedicatedPrice { .. } => version::FIRM_LIMITS,
             RentalCommand::SetAccount { .. }
             | RentalCommand::SetProblem { .. }
             | RentalCommand::ImportQuota { .. }
@@ -68,15 +72,19 @@ impl RentalCommand {
 }
 
 /// The settings of a provider account that the scheduler uses.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize)]
 pub struct AccountTerms {
     /// The location of the VMs, such as `ec2 us-east-1`. It cannot change while the account has VMs, because they could
     /// no longer be listed.
     pub location: String,
     pub limits: SpendingLimits,
     pub max_vms: u32,
-    #[serde(default, skip_serializing_if = "ServerlessTerms::is_empty")]
+    #[serde(default)]
     pub serverless: ServerlessTerms,
+    /// A hash of the image and the setup script of serverless VMs, or 0 if they have neither. When it changes, pools
+    /// forget which tools their VMs lacked.
+    #[serde(default)]
+    pub image_hash: u64,
 }
 
 /// The settings of all VMs that an account rents for serverless runs.
@@ -91,7 +99,7 @@ pub struct ServerlessTerms {
 }
 
 impl ServerlessTerms {
-    fn is_empty(&self) -> bool {
+    pub(crate) fn is_empty(&self) -> bool {
         *self == ServerlessTerms::default()
     }
 }
@@ -103,7 +111,8 @@ pub struct SpendingLimits {
     pub hourly: Option<u64>,
     /// The limit on the cost of a calendar month in UTC.
     pub monthly: Option<u64>,
-    /// Whether runs are stopped and held when `monthly` is reached. Otherwise they continue to their end.
+    /// Whether `monthly` stops runs before machine version 8, from which it always does.
+    #[doc(hidden)]
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_cap: bool,
 }

@@ -79,6 +79,8 @@ impl Core {
             }
             ProviderEvent::Failed { reason } => Observation::NodeFailed { node, reason },
             ProviderEvent::Gone => Observation::NodeGone { node },
+            ProviderEvent::BillingEnded { .. } if self.state.version() < version::FIRM_LIMITS => return,
+            ProviderEvent::BillingEnded { ago } => Observation::BillingEnded { node, ago },
         });
     }
 

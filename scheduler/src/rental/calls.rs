@@ -72,6 +72,8 @@ pub struct ListedVm {
     pub notice: Option<Millis>,
     /// The reason why the cloud has ended the VM, if it has done so of its own accord.
     pub end: Option<VmEnd>,
+    /// The time since the cloud stopped billing the VM, if it has done so and says when.
+    pub unbilled_for: Option<Millis>,
 }
 
 /// The reason why a cloud has ended a VM.

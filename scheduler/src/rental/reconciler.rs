@@ -2,6 +2,7 @@
 
 use super::calls::{CallFailure, CallLimiter, CloudCall, FailureKind, ListedVm, Pacing, VmEnd, VmState};
 use super::known_vm::KnownVm;
+use super::spread::ZoneSpread;
 use super::zones::{Market, ZoneHistory, find_recent, market};
 use crate::command::PoolSettings;
 use crate::ids::{NodeId, PoolId};
@@ -48,6 +49,8 @@ pub struct Reconciler {
     pub(super) vms: BTreeMap<String, KnownVm>,
     /// The zone of each pool that must stay in one, while it has VMs or requests. Each step derives it again.
     home_zones: BTreeMap<PoolId, String>,
+    /// The zones of the low-priority VMs. Each step that may request one derives it again.
+    spread: ZoneSpread,
     pub(super) listing: Listing,
     pub(super) delete_failure: Option<(String, String)>,
     pub(super) next: Reconciled,
@@ -85,6 +88,7 @@ pub(super) struct NodeRental {
     /// The reason why the node has failed, if that was reported to the core or will be once the boot log is read.
     pub(super) failure: Option<String>,
     is_evicted: bool,
+    is_billing_ended: bool,
     is_gone: bool,
 }
 
@@ -114,6 +118,7 @@ impl Reconciler {
             nodes: BTreeMap::new(),
             vms: BTreeMap::new(),
             home_zones: BTreeMap::new(),
+            spread: ZoneSpread::default(),
             listing: Listing::default(),
             delete_failure: None,
             next: Reconciled::default(),
@@ -167,6 +172,7 @@ impl Reconciler {
             }
         }
         self.home_zones = self.find_home_zones(state, pools, &by_node);
+        self.spread = self.find_spread(state, pools, &by_node);
         // Nodes are visited in request order, so old VMs are deleted before new VMs use up the allowed API calls.
         for (id, node) in nodes() {
             let (Some(settings), Some(pool)) = (state.pool(node.pool), pools.get(&node.pool)) else {
@@ -200,37 +206,6 @@ impl Reconciler {
         }
     }
 
-    /// Returns the zone of each pool that must stay in one zone. The zone is that of a node that has joined, or else
-    /// that of the oldest node.
-    fn find_home_zones(
-        &self,
-        state: &State,
-        pools: &BTreeMap<PoolId, RentingPool>,
-        vms: &BTreeMap<NodeId, Vec<ListedVm>>,
-    ) -> BTreeMap<PoolId, String> {
-        let mut homes = BTreeMap::new();
-        for has_joined in [true, false] {
-            for (id, node) in state.nodes() {
-                let stays = if has_joined { node.is_up() && node.phase != EVICTED } else { node.is_coming() };
-                if !stays || !pools.get(&node.pool).is_some_and(|pool| pool.is_one_zone) {
-                    continue;
-                }
-                let rental = self.nodes.get(&id);
-                if rental.is_some_and(|rental| rental.failure.is_some()) {
-                    continue;
-                }
-                let live = vms.get(&id).into_iter().flatten().find(|vm| vm.state == VmState::Live);
-                let pending = rental.filter(|rental| rental.is_in_flight || rental.failing_since.is_some());
-                let requested = pending.and_then(|rental| rental.request.as_ref());
-                let zone = live.map(|vm| &vm.zone).or(requested.map(|((_, _, zone), _)| zone));
-                if let Some(zone) = zone.filter(|zone| !zone.is_empty()) {
-                    homes.entry(node.pool).or_insert_with(|| zone.clone());
-                }
-            }
-        }
-        homes
-    }
-
     fn has_request_in_flight(&self, wanted: &Market) -> bool {
         let in_flight = self.nodes.values().filter(|rental| rental.is_in_flight);
         in_flight.filter_map(|rental| rental.request.as_ref()).any(|(requested, _)| requested == wanted)
@@ -251,6 +226,7 @@ impl Reconciler {
                 address,
                 notice: None,
                 end: None,
+                unbilled_for: None,
             };
             let settles = node.since.after(self.pacing.denial);
             self.vms.insert(vm.id.clone(), KnownVm::new(vm, settles));
@@ -309,6 +285,7 @@ impl Reconciler {
         {
             self.announce(vm, Millis::NEVER);
         }
+        let first_event = self.next.events.len();
         match rented.node.phase {
             NodePhase::Leaving => self.release(now, rented),
             NodePhase::Unusable { .. } => {}
@@ -319,6 +296,25 @@ impl Reconciler {
                 self.keep(now, rented)
             }
         }
+
+        // This goes first, because the end of a node brings its cost up to date.
+        if let Some(ago) = self.take_billing_end(rented) {
+            self.next.events.insert(first_event, (rented.id, ProviderEvent::BillingEnded { ago }));
+        }
+    }
+
+    /// Returns the time since the cloud stopped billing a node's VMs, once. The node must be ending, since a listing
+    /// may show only a duplicate of its VM.
+    fn take_billing_end(&mut self, rented: &NodeVms<'_>) -> Option<Millis> {
+        let ago =
+            rented.vms.iter().map(|vm| vm.unbilled_for.filter(|_| vm.state != VmState::Live)).min()??;
+        let rental = self.rental(rented.id);
+        let is_ending = rental.failure.is_some() || rented.node.phase == NodePhase::Leaving;
+        if !is_ending || rental.is_in_flight || rental.is_billing_ended {
+            return None;
+        }
+        rental.is_billing_ended = true;
+        Some(ago)
     }
 
     /// Reports to the core that a node's VM was created, unless that was already reported.
@@ -365,7 +361,8 @@ impl Reconciler {
         let chosen = if rented.pool.is_one_zone {
             self.zones.choose_for_whole_pool(rented.settings, zones, rented.evicted, now)
         } else {
-            self.zones.choose(rented.settings, zones, rented.evicted, now)
+            let rank = |zone: &str| self.spread.rank(rented.node.pool, zone);
+            self.zones.choose(rented.settings, zones, rented.evicted, now, &rank)
         };
         let Some(zone) = same.or(chosen).cloned() else {
             // Wait for the other requests in this zone. If they fail too, the whole pool can try the next zone.
@@ -382,6 +379,7 @@ impl Reconciler {
         };
         let request = Some((market(rented.settings, &zone), now));
         if self.call(now, CloudCall::Create { node: rented.id, zone: zone.clone() }) {
+            self.spread.add(rented.node.pool, &zone);
             if rented.pool.is_one_zone {
                 self.home_zones.entry(rented.node.pool).or_insert(zone);
             }
@@ -431,7 +429,11 @@ impl Reconciler {
             return;
         };
         if self.call(now, CloudCall::ReadBootLog { node: rented.id, vm: vm.id.clone() }) {
-            self.rental(rented.id).failure = Some(reason);
+            let rental = self.rental(rented.id);
+            rental.failure = Some(reason);
+            // The zone may be at fault, as when its subnet has no route to the controllers.
+            let requested = rental.request.as_ref().map(|(market, _)| market.clone());
+            self.zones.distrust(requested.unwrap_or_else(|| market(rented.settings, &vm.zone)), now);
         }
     }
 
@@ -550,7 +552,7 @@ impl Reconciler {
     }
 }
 
-const EVICTED: NodePhase = NodePhase::Draining { why: Draining::Evicted };
+pub(super) const EVICTED: NodePhase = NodePhase::Draining { why: Draining::Evicted };
 
 /// Returns `true` if `vm`, which may be a leftover, is an orphan. A node id that `state` has not assigned yet may come
 /// from a later leader.

@@ -5,7 +5,8 @@ use crate::resources::Tier;
 use crate::time::Millis;
 use std::collections::BTreeMap;
 
-/// The time for which a zone stays a pool's last choice after it has evicted a VM, or has run out of VMs.
+/// The time for which a zone stays a pool's last choice after it has evicted a VM, has run out of VMs,
+/// or a VM has not booted in it.
 const AVOIDED_FOR: Millis = Millis::seconds(3600);
 
 /// A VM size, its tier and a zone. A cloud has separate stock for each combination.
@@ -24,7 +25,7 @@ pub(super) fn find_recent(setback: Option<&Millis>, now: Millis) -> Option<Milli
 pub(super) struct ZoneHistory {
     /// The time at which each market may be tried again, and the cloud's error message.
     closed: BTreeMap<Market, (Millis, String)>,
-    /// The time at which a request in each market was last given up without an answer, or accepted but not met.
+    /// The time at which a request in each market was last given up without an answer, or gave no VM that joined.
     distrusted: BTreeMap<Market, Millis>,
 }
 
@@ -50,19 +51,18 @@ impl ZoneHistory {
         find_recent(eviction.max(self.distrusted.get(&market(pool, zone))), now)
     }
 
-    /// Returns the first of `zones` that is open and has had no setback recently, or else the open zone whose last
-    /// setback is the oldest. Returns `None` if no zone is open.
-    ///
-    /// The VMs of a gang therefore stay in one zone as long as that zone has stock.
+    /// Returns an open zone that has had no setback recently, or else the one whose last setback is the oldest. The
+    /// lowest `rank` decides between equals, and then the order of `zones`. Returns `None` if no zone is open.
     pub(super) fn choose<'a>(
         &self,
         pool: &PoolSettings,
         zones: &'a [String],
         evicted: Option<&BTreeMap<String, Millis>>,
         now: Millis,
+        rank: &dyn Fn(&str) -> i64,
     ) -> Option<&'a String> {
         let open = zones.iter().filter(|zone| self.is_open(pool, zone, now));
-        open.min_by_key(|zone| self.find_setback(pool, zone, evicted, now))
+        open.min_by_key(|zone| (self.find_setback(pool, zone, evicted, now), rank(zone)))
     }
 
     /// Chooses a zone like [`ZoneHistory::choose`], for a pool that cannot spill into the next zone. A zone that ran

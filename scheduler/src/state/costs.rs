@@ -1,6 +1,7 @@
 //! Accounts for the cost of rented VMs, split into work, lost work, boot time and idle time.
 
 mod clock;
+mod in_vain;
 
 pub(super) use clock::BookedOutage;
 
@@ -86,6 +87,23 @@ impl SpendingMeter {
         self.billed += price;
     }
 
+    /// Counts a VM at the price `new` from `wall` on.
+    pub(super) fn reprice(&mut self, [old, new]: [u64; 2], is_billed: bool, wall: WallMicros) {
+        *self = self.at(wall);
+        self.hourly = self.hourly - old + new;
+        if is_billed {
+            self.billed = self.billed - old + new;
+        }
+    }
+
+    /// Stops counting the cost of a VM, and takes back what was counted for it after `until`.
+    pub(super) fn stop(&mut self, price: u64, until: WallMicros, wall: WallMicros) {
+        *self = self.at(wall);
+        let (month, _) = Period::Month.around(wall);
+        self.spent = self.spent.saturating_sub(nanos(price, wall.0.saturating_sub(until.max(month).0)));
+        self.billed -= price;
+    }
+
     pub(super) fn end(&mut self, price: u64, was_billed: bool, wall: WallMicros) {
         *self = self.at(wall);
         self.vms -= 1;
@@ -113,7 +131,7 @@ impl CostKey {
 }
 
 /// A cost, broken down by what the VMs were doing. Amounts are in billionths of a US dollar.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Deserialize)]
 pub struct CostParts {
     pub work: u64,
     /// The cost of the work that interrupted attempts did after their last checkpoint.
@@ -124,6 +142,18 @@ pub struct CostParts {
     pub idle: u64,
     /// The number of microseconds for which VMs were billed. An attempt counts with its fraction of the VM.
     pub vm_micros: u64,
+    /// How much more the same time on dedicated VMs would have cost. It is negative if they were cheaper.
+    #[serde(default)]
+    pub spot_saving: i64,
+    /// What the VMs that were emptied by merges would have cost in the meantime.
+    #[serde(default)]
+    pub merge_saving: u64,
+    /// The part of `boot` that paid for VMs which never became ready.
+    #[serde(default)]
+    pub failed_boots: u64,
+    /// The part of `boot` and `idle` that paid for VMs which were given back because their gang did not start.
+    #[serde(default)]
+    pub unstarted_gangs: u64,
 }
 
 impl std::ops::AddAssign for CostParts {
@@ -133,6 +163,10 @@ impl std::ops::AddAssign for CostParts {
         self.boot = self.boot.saturating_add(other.boot);
         self.idle = self.idle.saturating_add(other.idle);
         self.vm_micros = self.vm_micros.saturating_add(other.vm_micros);
+        self.spot_saving = self.spot_saving.saturating_add(other.spot_saving);
+        self.merge_saving = self.merge_saving.saturating_add(other.merge_saving);
+        self.failed_boots = self.failed_boots.saturating_add(other.failed_boots);
+        self.unstarted_gangs = self.unstarted_gangs.saturating_add(other.unstarted_gangs);
     }
 }
 
@@ -243,14 +277,19 @@ impl State {
     /// Adds the cost of the VM of the node `id` up to now to the ledger. Call this before the node's attempts change,
     /// and before the node becomes ready.
     pub(super) fn bill(&mut self, id: NodeId) {
-        let Some(from) = self.rentals.vm(id).and_then(|vm| vm.billed_until) else { return };
+        self.bill_until(id, self.wall);
+    }
+
+    pub(super) fn bill_until(&mut self, id: NodeId, until: WallMicros) {
+        let vm = self.rentals.vm(id).filter(|vm| vm.is_billed());
+        let Some(from) = vm.and_then(|vm| vm.billed_until) else { return };
         let days_kept = if self.has_reached(migration::BILLED_TIME) { DAYS_KEPT } else { 0 };
-        for (day, micros) in by_day(from, self.wall) {
+        for (day, micros) in by_day(from, until) {
             self.bill_span(id, day, micros);
             self.rentals.ledger.forget_old_days(day, days_kept);
         }
         if let Some(vm) = self.rentals.vms.get_mut(&id) {
-            vm.billed_until = Some(from.max(self.wall));
+            vm.billed_until = Some(from.max(until));
         }
     }
 
@@ -265,15 +304,28 @@ impl State {
         let capacity = self.pool(node.pool)?.capacity();
         let price = vm.price;
         let was_ready = vm.was_ready;
+        let dedicated_price = self.rentals.pool(pool).and_then(|pool| pool.dedicated_price);
+        let dedicated_price = dedicated_price.filter(|_| price > 0).unwrap_or(price);
+        let find_spot_saving =
+            |micros| nanos(dedicated_price, micros).cast_signed() - nanos(price, micros).cast_signed();
+
         let attempts = node.attempts.iter().filter_map(|fence| Some((*fence, self.attempts.get(fence)?)));
         let parts: Vec<(Fence, RunId, u64)> = attempts
             .map(|(fence, attempt)| (fence, attempt.slot.run, attempt.resources.dominant_part(capacity)))
             .collect();
         let all = parts.iter().map(|(_, _, part)| part).sum::<u64>().max(WHOLE);
+        let is_unused = parts.is_empty();
+
         let mut left = micros;
         for (fence, run, part) in parts {
             let vm_micros = (u128::from(micros) * u128::from(part) / u128::from(all)) as u64;
-            let cost = CostParts { work: nanos(price, vm_micros), vm_micros, ..CostParts::default() };
+            let cost = CostParts {
+                work: nanos(price, vm_micros),
+                vm_micros,
+                spot_saving: find_spot_saving(vm_micros),
+                merge_saving: nanos(self.find_merge_saving(fence).unwrap_or(0), micros),
+                ..CostParts::default()
+            };
             left -= vm_micros;
             let key = self.cost_key(pool, Some(run))?;
             let ledger = &mut self.rentals.ledger;
@@ -283,10 +335,24 @@ impl State {
             ledger.runs.insert(run, of_run);
             *self.rentals.vms.get_mut(&id)?.unsaved.entry(fence).or_default() += cost.work;
         }
+
         let (boot, idle) = if was_ready { (0, nanos(price, left)) } else { (nanos(price, left), 0) };
         let key = self.cost_key(pool, None)?;
-        self.rentals.ledger.add(day, key, CostParts { boot, idle, vm_micros: left, ..CostParts::default() });
+        let spot_saving = find_spot_saving(left);
+        let rest = CostParts { boot, idle, vm_micros: left, spot_saving, ..CostParts::default() };
+        self.rentals.ledger.add(day, key, rest);
+        if self.has_reached(migration::FIRM_LIMITS) {
+            let notes = &mut self.rentals.vms.get_mut(&id)?.notes;
+            notes.unused = if is_unused { notes.unused.saturating_add(boot + idle) } else { 0 };
+        }
         Some(())
+    }
+
+    /// Returns what a merge saves an hour while the attempt `fence` runs. One that is stopping may still be on the VM
+    /// that the merge empties.
+    fn find_merge_saving(&self, fence: Fence) -> Option<u64> {
+        let attempt = self.attempt(fence).filter(|attempt| attempt.stopping.is_none())?;
+        self.run(attempt.slot.run)?.terms.as_ref()?.merged.get(&attempt.slot.element).copied()
     }
 
     /// Adds the cost of the attempt `fence` up to now to the ledger, and returns what the attempt has cost since this

@@ -221,3 +221,7 @@ pub(super) const OFFERS: Migration = Migration(crate::version::OFFERS);
 /// A gang that keeps failing to get all its nodes pauses for up to an hour, and no longer for up to this time.
 pub(super) const LONG_GANG_PAUSES: Migration = Migration(8);
 pub(super) const FORMER_GANG_RETRY_MAX: crate::time::Millis = crate::time::Millis::seconds(960);
+
+/// Every monthly limit stops runs, and holds none. Running low-priority VMs follow their price, and the ledger records
+/// savings and VMs that were rented in vain.
+pub(super) const FIRM_LIMITS: Migration = Migration(crate::version::FIRM_LIMITS);

@@ -218,7 +218,20 @@ impl Quota {
     }
 
     pub(crate) fn has_budget(&self) -> bool {
-        self.keys().any(|key| self.allowance(&key).is_some_and(|allowance| allowance.budget.is_some()))
+        let mut allowances =
+            self.trees.values().flat_map(|tree| tree.branches()).filter_map(|(_, branch)| branch.allowance);
+        allowances.any(|allowance| allowance.budget.is_some())
+    }
+
+    /// Returns the time until the first budget of `account` is used up by the present nodes, but at most until it is
+    /// renewed. The result is 0 only if one is used up, and `None` if the account has no budget.
+    pub(crate) fn budget_lasts(&self, account: &Account, now: Now) -> Option<Millis> {
+        let lasts = |key: &QuotaKey| {
+            let Spending { budget, used, resets_in } = self.spending(key, now)?;
+            let left = budget.vcpu_hours.saturating_mul(budget::HOUR).saturating_sub(used);
+            Some(Millis(left.div_ceil(self.usage(key).total().max(1))).min(resets_in.max(Millis(1))))
+        };
+        account.keys().iter().filter_map(lasts).min()
     }
 
     /// Returns the key of every account that has an allowance or any usage, in order.

@@ -6,6 +6,7 @@ pub mod offers;
 
 use super::State;
 use super::costs::{BookedOutage, CostLedger, SpendingMeter};
+use super::migration;
 use super::nodes::NodePhase;
 use crate::allowance::{Allowance, Period};
 use crate::command::{AccountTerms, CloudLimit, QuotaKey, RentalTerms, SpendingLimits};
@@ -61,6 +62,9 @@ pub struct RentedPool {
     pub failed_boots: u32,
     /// The time at which the last of the `failed_boots` rounds failed.
     pub failed_at: Millis,
+    /// What a low-priority VM would cost as a dedicated one, in millionths of a US dollar an hour, if that is known.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub dedicated_price: Option<u64>,
 }
 
 /// The VM of a rented node, from the request until the cloud no longer bills it.
@@ -80,6 +84,32 @@ pub struct RentedVm {
     pub(super) was_ready: bool,
     /// The cost of each attempt since its last checkpoint, in billionths of a US dollar.
     pub(super) unsaved: BTreeMap<Fence, u64>,
+    #[serde(default, skip_serializing_if = "BillingNotes::is_empty")]
+    pub(super) notes: BillingNotes,
+}
+
+impl RentedVm {
+    /// Returns whether the VM's cost still grows.
+    pub(super) fn is_billed(&self) -> bool {
+        self.billed_until.is_some() && !self.notes.has_ended
+    }
+}
+
+/// What the ledger needs to know about a VM when it goes.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Serialize, Deserialize)]
+pub(super) struct BillingNotes {
+    /// The cost since the VM last had an attempt, in billionths of a US dollar.
+    pub(super) unused: u64,
+    /// Whether the VM was released because the gang that it waited for did not start.
+    pub(super) is_of_unstarted_gang: bool,
+    /// Whether the cloud has reported when it stopped billing the VM.
+    pub(super) has_ended: bool,
+}
+
+impl BillingNotes {
+    fn is_empty(&self) -> bool {
+        *self == BillingNotes::default()
+    }
 }
 
 /// A spending limit of a pool or of an account, and the number of further VMs that it allows.
@@ -258,10 +288,19 @@ impl State {
         self.meters(id)?.iter().filter_map(|metered| metered.lasts(wall)).min()
     }
 
-    /// Returns the time until a monthly limit is reached like `budget_lasts`, but considers only the limits that are
-    /// caps.
+    /// Returns the time until a monthly limit is reached like `budget_lasts`, but considers only the limits that stop
+    /// runs. From machine version 8 on, all do.
     pub(crate) fn cap_lasts(&self, id: PoolId, wall: WallMicros) -> Option<Millis> {
-        let caps = self.meters(id)?.into_iter().filter(|metered| metered.limits.is_cap);
+        let are_all_caps = self.has_reached(migration::FIRM_LIMITS);
+        let caps = self.meters(id)?.into_iter().filter(|metered| are_all_caps || metered.limits.is_cap);
         caps.filter_map(|metered| metered.lasts(wall)).min()
+    }
+
+    /// Returns by how much the VMs of the pool `id`, and those of its account, exceed their hourly limits.
+    pub(crate) fn find_hourly_excess(&self, id: PoolId) -> [u64; 2] {
+        let find = |MeteredLimits { limits, meter, .. }: MeteredLimits<'_>| {
+            limits.hourly.map_or(0, |limit| meter.hourly.saturating_sub(limit))
+        };
+        self.meters(id).map_or([0, 0], |meters| meters.map(find))
     }
 }

@@ -2,8 +2,10 @@
 //! read them.
 
 use crate::booking::Booking;
+use crate::command::AccountTerms;
 use crate::state::State;
 use crate::state::claims::PreemptionClaim;
+use crate::state::costs::CostParts;
 use crate::state::elements::{Elements, Tries};
 use crate::state::failures::PastAttempts;
 use crate::state::nodes::Node;
@@ -66,6 +68,18 @@ layout!(Pool always {
     missing_tools if !missing_tools.is_empty(),
     predates_upgrade if *predates_upgrade,
     offer if offer.is_some(),
+});
+
+layout!(AccountTerms always { location, limits, max_vms } then {
+    serverless if !serverless.is_empty(),
+    image_hash if *image_hash != 0,
+});
+
+layout!(CostParts always { work, lost, boot, idle, vm_micros } then {
+    spot_saving if *spot_saving != 0,
+    merge_saving if *merge_saving != 0,
+    failed_boots if *failed_boots != 0,
+    unstarted_gangs if *unstarted_gangs != 0,
 });
 
 layout!(Booking always { workspace, name, pool, holder, resources, windows, definition } then {

@@ -5,17 +5,22 @@ mod build_tools;
 mod clocks;
 mod deletions;
 mod kept_quota;
+mod ledger;
+mod limits;
 mod lookups;
 mod one_zone;
 mod overuse;
+mod zones;
 
 use crate::manual_cluster::{ManualCluster, pool, run, vcpu};
 use tidegate_scheduler::allowance::Allowance;
 use tidegate_scheduler::command::{
-    AccountTerms, ClientCommand, CloudLimit, QuotaKey, RentalCommand, RentalTerms, SpendingLimits,
+    AccountTerms, ClientCommand, CloudLimit, QuotaKey, RentalCommand, RentalTerms, Scheduling,
+    SpendingLimits, Submit,
 };
 use tidegate_scheduler::ids::{ContentId, NodeId, PoolId};
 use tidegate_scheduler::message::{End, FromWorker};
+use tidegate_scheduler::policy::Gang;
 use tidegate_scheduler::rental::{
     CallFailure, CloudAnswer, CloudCall, FailureKind, ListedVm, Pacing, Reconciler, RentingPool, VmState,
 };
@@ -68,6 +73,20 @@ fn submit(cluster: &mut ManualCluster, name: &str, count: u32, need: Need) {
     cluster.sync_all();
 }
 
+fn submit_gang(cluster: &mut ManualCluster, members: u32) {
+    let scheduling = Scheduling::default().with_gang(Some(Gang::default()));
+    cluster.automatic = false;
+    cluster.send(ClientCommand::Submit(Box::new(Submit {
+        scheduling,
+        ..run("gang", members, Need::WholeNode)
+    })));
+    cluster.sync_all();
+}
+
+fn set_spot_price(cluster: &mut ManualCluster, price: u64) {
+    rent(cluster, RentalCommand::SetPrice { pool: PoolId(1), price }).unwrap();
+}
+
 fn wait(cluster: &mut ManualCluster, seconds: u64) {
     for _ in 0..seconds {
         cluster.advance(Millis::seconds(1));
@@ -89,8 +108,6 @@ fn cost_categories_add_up_to_the_vms_billed_time() {
     cluster.boot(NodeId(1));
     cluster.run_effects();
     cluster.sync_all();
-    // A new price applies only to VMs that are rented later.
-    cluster.send(ClientCommand::Rental(Box::new(RentalCommand::SetPrice { pool: PoolId(1), price: 1 })));
     wait(&mut cluster, 200);
     let (node, fence) = cluster.attempt_of("half");
     cluster
@@ -133,55 +150,6 @@ fn pool_and_account_spending_limits_cap_the_number_of_vms() {
         cluster.submit(run("many", 9, Need::WholeNode));
         let headroom = cluster.core.state().spending_room(PoolId(1), cluster.moment.wall).unwrap();
         assert_eq!((node_count(&cluster), headroom.vms, headroom.kind), (vms, 0, kind));
-    }
-}
-
-#[test]
-fn an_exhausted_monthly_limit_lets_runs_finish_but_starts_no_more() {
-    let mut cluster =
-        with_account(SpendingLimits { hourly: Some(PRICE), monthly: Some(60_000), is_cap: false });
-    apply(&mut cluster, "spot", PRICE, RentalTerms::default()).unwrap();
-    cluster.submit(run("queue", 5, Need::WholeNode));
-    report_created(&mut cluster, 1);
-    for (seconds, executions) in [(59, 2), (2, 2)] {
-        wait(&mut cluster, seconds);
-        let (node, fence) = cluster.running()[0];
-        cluster.end(node, fence, End::Succeeded);
-        assert_eq!(cluster.executions.len(), executions);
-    }
-    assert_eq!(node_count(&cluster), 0);
-    cluster.advance(Millis::seconds(32 * 24 * 3600));
-    assert_eq!(cluster.executions.len(), 3);
-}
-
-#[test]
-fn a_spending_cap_stops_and_holds_runs_and_always_releases_their_vms() {
-    for obeys in [true, false] {
-        let mut cluster = with_account(SpendingLimits::default());
-        let cap = |monthly| RentalTerms {
-            limits: SpendingLimits { hourly: None, monthly: Some(monthly), is_cap: true },
-            ..RentalTerms::default()
-        };
-        apply(&mut cluster, "spot", PRICE, cap(60_000)).unwrap();
-        cluster.submit(run("hangs", 1, Need::WholeNode));
-        report_created(&mut cluster, 1);
-        for (seconds, stopping) in [(59, 0), (2, 1)] {
-            wait(&mut cluster, seconds);
-            assert_eq!(cluster.workers[&NodeId(1)].stopping.len(), stopping);
-        }
-        if obeys {
-            cluster.end_stopped();
-        } else {
-            wait(&mut cluster, 131);
-        }
-        assert_eq!(node_count(&cluster), 0);
-        apply(&mut cluster, "spot", PRICE, cap(1_000_000)).unwrap();
-        assert_eq!(node_count(&cluster), 0, "the run is held");
-        cluster
-            .execute(ClientCommand::Hold { workspace: "default".into(), run: "hangs".into(), held: false })
-            .unwrap();
-        assert_eq!(cluster.executions.len(), 2);
-        cluster.check();
     }
 }
 
@@ -288,6 +256,7 @@ fn orphaned_vms_are_deleted_but_a_later_leaders_vms_are_kept() {
         address: String::new(),
         notice: None,
         end: None,
+        unbilled_for: None,
     };
     reconciler.answer(Millis(0), CloudAnswer::Listed(Ok(vec![vm(1), vm(2)])));
     assert_eq!(step(&mut reconciler), [CloudCall::Delete { vm: "i-1".into() }]);
@@ -324,6 +293,7 @@ fn a_stale_listing_does_not_prevent_a_retry_in_the_next_zone() {
         address: String::new(),
         notice: None,
         end: None,
+        unbilled_for: None,
     };
     reconciler.answer(later, CloudAnswer::Listed(Ok(vec![failed])));
     let next = step(&mut reconciler, later);
@@ -352,6 +322,7 @@ fn a_not_found_response_for_a_new_vm_is_ignored_even_after_a_listing() {
         address: String::new(),
         notice: None,
         end: None,
+        unbilled_for: None,
     };
     reconciler.answer(Millis(0), CloudAnswer::Created { node, result: Ok(vm.clone()) });
     let delete = ClientCommand::DeletePool { workspace: "default".into(), pool: "spot".into(), force: true };

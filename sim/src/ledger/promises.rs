@@ -146,7 +146,7 @@ impl MoneyPromises {
         }
         self.newest_node = self.newest_node.max(node);
         self.newest_attempt = self.newest_attempt.max(attempt);
-        if self.limits.is_cap && spent_for > Micros::seconds(1) {
+        if spent_for > Micros::seconds(1) {
             self.check_cap(state, spent_for);
         }
     }
@@ -154,8 +154,9 @@ impl MoneyPromises {
     fn check_cap(&mut self, state: &State, spent_for: Micros) {
         for (fence, attempt) in state.attempts() {
             let is_held = state.run(attempt.slot.run).is_some_and(|run| run.elements.is_held());
-            if attempt.stopping.is_none() || !is_held {
-                self.broken.push(format!("M4 a cap stops spending: attempt {fence} is not stopped and held"));
+            if attempt.stopping.is_none() || is_held {
+                self.broken
+                    .push(format!("M4 a cap stops spending: attempt {fence} is not stopped, or is held"));
             }
         }
         let is_due = spent_for > Micros::millis(GRACE.0).after(Micros::seconds(STORING + NOTICING));

@@ -13,6 +13,7 @@ use tidegate_scheduler::policy::Topology;
 use tidegate_scheduler::resources::{Need, Resources};
 use tidegate_scheduler::sorting::CompactSort;
 use tidegate_scheduler::state::pools::Pool;
+use tidegate_scheduler::state::quota::Now;
 
 /// Returns how many elements with `need` fit on an empty node of `size`, but at least 1.
 pub(crate) fn hosted(size: &Resources, need: &Need) -> u32 {
@@ -163,11 +164,12 @@ pub(crate) fn open<'a>(
     id: PoolId,
     pool: &Pool,
     silent: &BTreeSet<NodeId>,
+    now: Now,
 ) -> NaivePoolCapacity<'a> {
     let serving =
         state.nodes().filter(|(_, node)| node.pool == id && (node.is_ready() || node.is_coming())).count();
     let surplus = (serving as u32).saturating_sub(pool.settings.max_instances);
     let all = NaivePoolCapacity::of(state, id, &BTreeSet::new());
-    let out = &(&all.surplus(surplus as usize) | silent) | &over_quota(state);
+    let out = &(&all.surplus(surplus as usize) | silent) | &over_quota(state, now);
     NaivePoolCapacity::of(state, id, &out)
 }

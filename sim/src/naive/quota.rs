@@ -10,7 +10,7 @@ use tidegate_scheduler::command::{PoolSettings, QuotaKey};
 use tidegate_scheduler::ids::NodeId;
 use tidegate_scheduler::resources::Tier;
 use tidegate_scheduler::sorting::CompactSort;
-use tidegate_scheduler::state::quota::{Allowance, Ratio};
+use tidegate_scheduler::state::quota::{Allowance, Now, Ratio};
 
 /// The quota, in vCPUs, of a region without an allowance. It is effectively unlimited.
 const PLENTY: i64 = 1 << 50;
@@ -164,9 +164,25 @@ pub(crate) fn keys(pool: &PoolSettings) -> Vec<QuotaKey> {
     trees_of(pool).into_iter().flat_map(of_tree).map(key).collect()
 }
 
-/// Returns the ready nodes that exceed a quota. Nodes of borrowers are chosen first, and then those that should be free
+/// Returns the ready nodes that exceed a quota, or whose budget is used up at `now`.
+pub(crate) fn over_quota(state: &State, now: Now) -> BTreeSet<NodeId> {
+    let is_used_up = |key: &QuotaKey| {
+        let spending = state.quota().spending(key, now);
+        spending.is_some_and(|spending| spending.used >= spending.budget.vcpu_hours * 3_600_000)
+    };
+    let mut over = over_limits(state);
+    for (pool_id, pool) in state.pools().filter(|(id, _)| !state.machines().has_pool(*id)) {
+        if pool.nodes > 0 && keys(&pool.settings).iter().any(is_used_up) {
+            let ready = state.nodes().filter(|(_, node)| node.pool == pool_id && node.is_ready());
+            over.extend(ready.map(|(id, _)| id));
+        }
+    }
+    over
+}
+
+/// Returns the ready nodes that exceed a limit. Nodes of borrowers are chosen first, and then those that should be free
 /// first.
-pub(crate) fn over_quota(state: &State) -> BTreeSet<NodeId> {
+fn over_limits(state: &State) -> BTreeSet<NodeId> {
     let mut over = BTreeSet::new();
     if !state.quota().is_exceeded() {
         return over;

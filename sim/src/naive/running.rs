@@ -12,6 +12,7 @@ use std::cmp::Reverse;
 use std::collections::BTreeSet;
 use tidegate_scheduler::State;
 use tidegate_scheduler::ids::{RunId, WorkspaceId};
+use tidegate_scheduler::state::quota::Now;
 use tidegate_scheduler::state::runs::Run;
 
 /// The number of further elements that a workspace may run.
@@ -97,7 +98,7 @@ fn find_band(state: &State, run: &Run) -> u8 {
 /// running.
 fn has_or_gets_nodes(state: &State, run: &Run, context: &PassContext<'_>) -> bool {
     let Some(pool) = state.pool(run.pool) else { return false };
-    let capacity = open(state, run.pool, pool, context.silent);
+    let capacity = open(state, run.pool, pool, context.silent, Now { time: context.now, wall: context.wall });
     let demand = NaiveDemand::of(run);
     let there: u64 = capacity.by_domain(&run.need, &BTreeSet::new()).into_values().sum();
     if there >= demand.members.into() {

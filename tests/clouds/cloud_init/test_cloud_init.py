@@ -50,7 +50,7 @@ def cluster(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Cluster]:
     image = Path(os.environ["CLOUD_IMAGE"]).resolve()
     (home / "code").mkdir()
     program = [sys.executable, str(Path(__file__).with_name("provider.py")), str(image / "disk.ext4"), str(home)]
-    (home / "server.toml").write_text(f"[providers.guests]\nkind = 'command'\nprogram = {program}\npoll = 2\n")
+    (home / "server.toml").write_text(f"[providers.guests]\nkind = 'command'\nprogram = {program}\npoll = 2\nmax_monthly_cost = 'none'\n")
     cluster = Cluster(home)
     mirror = subprocess.Popen([sys.executable, "-m", "http.server", "--bind", "10.79.0.1", "80"], cwd=image / "mirror")
     server = subprocess.Popen(cluster.command("up --config server.toml --http 10.79.0.1:8770"), cwd=home)

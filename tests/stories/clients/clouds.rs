@@ -61,10 +61,8 @@ impl RentingCluster {
         self.submit("five", "spot", &self.gated_command("five-end"), 5)?;
         self.wait_for("pool show spot", |pool| pool["nodes"]["running"] == 5)?;
         let report = self.cloud.set(json!({"empty_lists": true}))?;
-        ensure!(
-            report.vms.len() == 6 && report.billed().all(|vm| vm.spot && vm.zone == self.zones[0]),
-            "{report:?}"
-        );
+        let per_zone = self.zones.map(|zone| report.billed().filter(|vm| vm.spot && vm.zone == zone).count());
+        ensure!(report.vms.len() == 6 && per_zone == [3, 2], "{report:?}");
         self.cluster.home().write("five-end", "")?;
         let run = self.finish("five")?;
         ensure!(

@@ -1,5 +1,6 @@
 //! Types of the routes about provider accounts, and about what their VMs cost. Amounts are in US dollars.
 
+use crate::format_dollars;
 use crate::times::Timestamp;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -29,6 +30,12 @@ pub struct ProviderView {
     /// Seconds since the oldest VM that is still billed was released; 0 if there is none.
     #[serde(default)]
     pub longest_deletion_s: u64,
+    /// Whether the controller's file states neither a spending limit nor `"none"` for the account.
+    #[serde(default)]
+    pub lacks_limit: bool,
+    /// What the account has cost in this calendar month in UTC, and for what. Absent if it has had no VM in it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub cost: Option<CostView>,
 }
 
 /// The spending of a pool or an account, and its limits, in US dollars.
@@ -44,9 +51,6 @@ pub struct SpendingView {
     /// The limit on `monthly_cost`. Absent if there is none.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub max_monthly_cost: Option<f64>,
-    /// Whether active runs are stopped and held when `max_monthly_cost` is reached.
-    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    pub stop_at_limit: bool,
 }
 
 /// The settings and spending that are specific to a pool of rented VMs.
@@ -160,7 +164,7 @@ pub struct CostRow {
 }
 
 /// A cost in US dollars, broken down by what it paid for.
-#[derive(Clone, Copy, Debug, PartialEq, Serialize, Deserialize, ToSchema)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Serialize, Deserialize, ToSchema)]
 pub struct CostView {
     /// The sum of `work`, `lost`, `boot` and `idle`.
     pub total: f64,
@@ -174,4 +178,62 @@ pub struct CostView {
     pub idle: f64,
     /// The time for which VMs were billed, in seconds. A run counts in proportion to its share of a VM.
     pub vm_seconds: f64,
+    /// The sum of `lost`, `boot` and `idle`.
+    #[serde(default)]
+    pub without_work: f64,
+    /// The part of `boot` that paid for VMs which never became ready.
+    #[serde(default)]
+    pub failed_boots: f64,
+    /// The part of `boot` and `idle` that paid for VMs which were given back because their distributed run did not start.
+    #[serde(default)]
+    pub unstarted_gangs: f64,
+    /// How much more the time on low-priority VMs would have cost on dedicated VMs of the same sizes.
+    #[serde(default)]
+    pub spot_saving: f64,
+    /// What the VMs that were emptied by moving their runs would have cost while those runs went on.
+    #[serde(default)]
+    pub merge_saving: f64,
+}
+
+impl CostView {
+    /// Says how much was spent without work, and why. Returns `None` if nothing was.
+    pub fn describe_waste(&self) -> Option<String> {
+        let reasons =
+            list_amounts(&[(self.boot, "for boots"), (self.idle, "idle"), (self.lost, "for lost work")])?;
+        let in_vain = list_amounts(&[
+            (self.failed_boots, "for failed boots"),
+            (self.unstarted_gangs, "for distributed runs that did not start"),
+        ]);
+        let in_vain = in_vain.map(|amounts| format!("; of that, {amounts}")).unwrap_or_default();
+        let (amount, percent) = (format_dollars(self.without_work), 100.0 * self.without_work / self.total);
+        (self.without_work > 0.0)
+            .then(|| format!("{amount} ({percent:.0}%) without work: {reasons}{in_vain}"))
+    }
+
+    /// Says what low-priority VMs and merges have saved. Returns `None` if they have saved nothing.
+    pub fn describe_savings(&self) -> Option<String> {
+        list_amounts(&[(self.spot_saving, "on spot VMs"), (self.merge_saving, "by merging VMs")])
+    }
+}
+
+/// Lists the amounts above zero, each with its words.
+fn list_amounts(amounts: &[(f64, &str)]) -> Option<String> {
+    let shown = amounts.iter().filter(|(amount, _)| *amount > 0.0);
+    let parts = Vec::from_iter(shown.map(|(amount, words)| format!("{} {words}", format_dollars(*amount))));
+    (!parts.is_empty()).then(|| parts.join(", "))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn money_without_work_is_described_with_its_reasons() {
+        let cost = CostView { total: 40.0, work: 30.0, ..CostView::default() };
+        assert_eq!((cost.describe_waste(), cost.describe_savings()), (None, None));
+
+        let cost = CostView { without_work: 10.0, boot: 9.0, idle: 1.0, unstarted_gangs: 8.0, ..cost };
+        let expected = "$10.00 (25%) without work: $9.00 for boots, $1.00 idle; of that, $8.00 for distributed runs that did not start";
+        assert_eq!(cost.describe_waste().unwrap(), expected);
+    }
 }

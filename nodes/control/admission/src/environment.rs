@@ -128,7 +128,7 @@ pub(crate) async fn complete_environment(
     usable?;
 
     if job.serverless().is_some() {
-        let rents = admission.controller.accounts().values().any(|account| account.settings.serverless);
+        let rents = admission.controller.accounts().values().any(|account| account.settings.is_serverless());
         pools = vec![PoolPreparation::serverless(if rents { PoolOrigin::Rented } else { PoolOrigin::Local })];
     }
     // Without such a pool the run is about to be refused, and no registry needs to hear of it.

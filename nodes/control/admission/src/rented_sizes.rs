@@ -5,7 +5,7 @@ use crate::request::CommandRequest;
 use crate::serverless::SizeSearch;
 use std::collections::BTreeSet;
 use tidegate_cloud::SizeOffer;
-use tidegate_controller::{Controller, RentedSettings, on_thread};
+use tidegate_controller::{Controller, on_thread};
 use tidegate_scheduler::State;
 use tidegate_scheduler::command::PoolSettings;
 use tidegate_scheduler::policy::Serverless;
@@ -18,7 +18,7 @@ pub(crate) struct RentedSizes {
     workspace: String,
     /// The name, the additional price for a VM's disk and address, and the VM sizes of each account.
     accounts: Vec<(String, u64, Vec<SizeOffer>)>,
-    /// The reasons why the sizes of the other accounts are not known.
+    /// The reasons why other sizes are not known, or not allowed.
     failures: Vec<String>,
 }
 
@@ -31,16 +31,17 @@ impl RentedSizes {
     ) -> Result<Option<RentedSizes>, AdmissionError> {
         let workspace = request.workspace.clone();
         let mut open = controller.accounts().clone();
-        open.retain(|_, account| account.settings.serverless && account.settings.admits(&workspace));
+        open.retain(|_, account| account.settings.is_serverless() && account.settings.admits(&workspace));
         if open.is_empty() {
             return Ok(None);
         }
         let state = controller.read(|core| core.state().fork()).await?;
         let mut sizes = RentedSizes { state, workspace, accounts: Vec::new(), failures: Vec::new() };
         for (name, account) in open {
-            let extras = account.extras(&RentedSettings::default());
+            let extras = account.extras(&account.settings.build_serverless_settings());
+            sizes.failures.extend(account.settings.describe_serverless_bounds(&name));
             let catalogue = controller.catalogue();
-            match on_thread(move || account.list_offers(&catalogue)).await {
+            match on_thread(move || account.list_serverless_offers(&catalogue)).await {
                 // Skip an account that the core does not know yet, or the core would create a pool of local nodes for
                 // the run.
                 Ok(_) if sizes.state.rentals().account(&name).is_none() => {
@@ -85,7 +86,9 @@ impl RentedSizes {
             .with_workspace(workspace)
             .with_region(region)
             .with_tier(tier);
+        let max_price = self.state.find_serverless_terms(account).max_price;
         (price > 0 || !limits.any())
+            && max_price.is_none_or(|max| (1..=max).contains(&price))
             && limits.hourly.is_none_or(|max| price <= max)
             && self.state.quota().could_ever(&pool.account(), size.capacity.vcpu.into())
     }
@@ -111,7 +114,7 @@ impl RentedSizes {
         }
         if let Some(first) = wanted.first().filter(|_| wanted.iter().all(|offer| !offer.has_default_image)) {
             return format!(
-                "no default image works on {}; create a pool of this size with a `tidegate.image`, and submit to it",
+                "no default image works on {}; give its provider a `serverless.image`, or submit to a pool of this size with a `tidegate.image`",
                 first.size.name
             );
         }

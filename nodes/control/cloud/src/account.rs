@@ -5,7 +5,7 @@ use crate::cloud::{CloudResult, RentingCloud, TaggedVm, VmOrder, refused};
 use crate::command::CommandCloud;
 use crate::credentials::Expiring;
 use crate::ec2::Ec2;
-use crate::images::ImageDriver;
+use crate::images::{CloudImage, ImageDriver};
 use crate::kubernetes::Kubernetes;
 use crate::offers::{SizeOffer, load_prices};
 use crate::settings::{AccountSettings, CloudKind, micros};
@@ -32,8 +32,8 @@ pub struct CloudAccount {
     /// The path of the program that the account's VMs download.
     pub(crate) program: PathBuf,
     offers: Expiring<FetchedOffers>,
-    /// The default image for each driver, with the time at which it was resolved, for pools that store no image.
-    images: Mutex<BTreeMap<ImageDriver, (Instant, String)>>,
+    /// The images of pools that store none, by driver and name, each with the time at which it was resolved.
+    images: Mutex<BTreeMap<(ImageDriver, String), (Instant, String)>>,
 }
 
 #[derive(Clone)]
@@ -151,21 +151,36 @@ impl CloudAccount {
 
     pub fn create(&self, mut order: VmOrder) -> CloudResult<ListedVm> {
         if order.image.is_empty() {
-            order.image = self.default_image(self.driver(&order.size, order.has_gpus))?;
+            let driver = self.driver(&order.size, order.has_gpus);
+            order.image = self.cache_image(driver, "", &|| self.runnable_image("", driver))?;
         }
         self.cloud.create(&order)
     }
 
-    fn default_image(&self, driver: ImageDriver) -> CloudResult<String> {
+    /// Resolves the image that `pool` gets from the account's `serverless` table. Returns an empty id if it gets none.
+    pub fn resolve_inherited_image(&self, pool: &PoolSettings) -> CloudResult<String> {
+        let Some(named) = self.settings.find_inherited_image(pool) else { return Ok(String::new()) };
+        let driver = self.driver(&pool.size.name, pool.size.capacity.gpu_milli > 0);
+        let own = self.settings.build_serverless_settings();
+        self.cache_image(driver, named, &|| self.find_pool_image(named, &pool.size, &own))
+    }
+
+    fn cache_image(
+        &self,
+        driver: ImageDriver,
+        named: &str,
+        resolve: &dyn Fn() -> CloudResult<CloudImage>,
+    ) -> CloudResult<String> {
         let mut known = self.images.lock().unwrap_or_else(PoisonError::into_inner);
         let max_age = Duration::from_millis(self.settings.pacing().sweep.0);
-        if let Some((resolved, image)) = known.get(&driver)
+        let key = (driver, named.to_owned());
+        if let Some((resolved, image)) = known.get(&key)
             && resolved.elapsed() < max_age
         {
             return Ok(image.clone());
         }
-        let image = self.runnable_image("", driver)?.id;
-        known.insert(driver, (Instant::now(), image.clone()));
+        let image = resolve()?.id;
+        known.insert(key, (Instant::now(), image.clone()));
         Ok(image)
     }
 

@@ -99,12 +99,11 @@ impl CloudAccount {
             format!("VMs must reach {} by TCP, and the port for agents by UDP", urls.join(", "))
         };
         found.push(CheckFinding::of("controllers", self.resolve_servers(servers).map(reach)));
-        let has_pods = self.settings.kind == CloudKind::Kubernetes;
-        if !self.settings.to_scheduler_settings().limits.any() && !has_pods {
-            found.push(CheckFinding::warning(
-                "budget",
-                "no limit in money; set `max_hourly_cost` or `max_monthly_cost`".into(),
-            ));
+        if self.settings.lacks_limit() {
+            let text = format!(
+                "the account has no spending limit; set `max_monthly_cost` in [providers.{name}] to an amount, or to \"none\""
+            );
+            found.push(CheckFinding { subject: "budget", verdict: CheckVerdict::Failed, text });
         }
         if self.settings.to_scheduler_settings().max_vms == 0 {
             found.push(CheckFinding::warning("budget", "`max_vms` is 0, so no VM is rented".into()));
@@ -116,9 +115,19 @@ impl CloudAccount {
             "sizes",
             offers.clone().map(|all| format!("{}, {} with a price", all.len(), priced(&all))),
         ));
+        found.extend(offers.as_deref().ok().and_then(|offers| self.check_serverless_sizes(offers)));
         found.extend(self.check_quota(name, state, pools));
         found.extend(self.check_orders(owner, offers.as_deref().unwrap_or_default(), pools));
         found
+    }
+
+    fn check_serverless_sizes(&self, offers: &[SizeOffer]) -> Option<CheckFinding> {
+        let is_offered = |name: &str| offers.iter().any(|offer| offer.size.name.eq_ignore_ascii_case(name));
+        let unknown = self.settings.serverless.as_ref()?.sizes.iter().find(|name| !is_offered(name))?;
+        let text = format!(
+            "`serverless.sizes` names {unknown}, which the cloud does not offer; correct or remove it"
+        );
+        Some(CheckFinding { subject: "sizes", verdict: CheckVerdict::Failed, text })
     }
 
     fn check_quota(&self, name: &str, state: &State, pools: &[(PoolSettings, String)]) -> Vec<CheckFinding> {
@@ -206,10 +215,11 @@ impl CloudAccount {
     }
 
     fn check_pool(&self, owner: &str, pool: &PoolSettings, image: &str) -> Vec<CheckFinding> {
-        let rented = match RentedSettings::parse(&pool.provider) {
+        let rented = match self.settings.read_pool_settings(pool) {
             Ok(rented) => rented,
             Err(error) => return vec![CheckFinding::of("settings", Err(refused(error.to_string())))],
         };
+        let image = self.settings.find_inherited_image(pool).unwrap_or(image);
         let image = match self.find_pool_image(image, &pool.size, &rented) {
             Ok(image) => image,
             Err(failure) => return vec![CheckFinding::of("image", Err(failure))],

@@ -7,9 +7,11 @@ use crate::quota::QuotaUsage;
 use data_encoding::HEXLOWER;
 use ring::digest::{SHA256, digest};
 use std::collections::BTreeMap;
+use std::time::UNIX_EPOCH;
 use tidegate_scheduler::ids::NodeId;
 use tidegate_scheduler::rental::{CallFailure, FailureKind, ListedVm, VmState};
 use tidegate_scheduler::resources::{Tier, VmSize};
+use tidegate_scheduler::time::Millis;
 
 /// The key of the tag that names the owner of a VM, disk, network card or address.
 pub(crate) const OWNER_TAG: &str = "tidegate-owner";
@@ -118,7 +120,22 @@ impl TaggedVm {
 
 pub(crate) fn listed(id: &str, node: NodeId, state: VmState) -> ListedVm {
     let id = id.to_owned();
-    ListedVm { id, node, state, zone: String::new(), address: String::new(), notice: None, end: None }
+    ListedVm {
+        id,
+        node,
+        state,
+        zone: String::new(),
+        address: String::new(),
+        notice: None,
+        end: None,
+        unbilled_for: None,
+    }
+}
+
+/// Returns the time since the Unix time `seconds`, or `None` if that is still to come.
+pub(crate) fn find_time_since(seconds: f64) -> Option<Millis> {
+    let since = UNIX_EPOCH.elapsed().ok()?.as_secs_f64() - seconds;
+    (since >= 0.0).then_some(Millis((since * 1000.0) as u64))
 }
 
 /// The zones in which a region has a size.

@@ -2,7 +2,9 @@
 //! output. `docs/reference/clouds.md` has the contract.
 
 use crate::check::CheckFinding;
-use crate::cloud::{CloudResult, RentingCloud, TaggedVm, VmOrder, listed, refused, uncertain};
+use crate::cloud::{
+    CloudResult, RentingCloud, TaggedVm, VmOrder, find_time_since, listed, refused, uncertain,
+};
 use crate::offers::SizeOffer;
 use crate::quota::QuotaUsage;
 use crate::settings::{AccountSettings, micros};
@@ -37,6 +39,8 @@ struct CommandVm {
     address: String,
     notice_s: Option<f64>,
     reason: Option<CommandVmEnd>,
+    /// The Unix time at which the cloud stopped billing the VM.
+    billed_until: Option<f64>,
 }
 
 #[derive(Deserialize)]
@@ -119,8 +123,9 @@ impl CommandCloud {
 }
 
 fn parse_vm(vm: &Value) -> CloudResult<TaggedVm> {
-    let CommandVm { id, owner, node, state, zone, address, notice_s, reason } = CommandVm::deserialize(vm)
-        .map_err(|error| uncertain(format!("VM {} of `list`: {error}", vm["id"])))?;
+    let CommandVm { id, owner, node, state, zone, address, notice_s, reason, billed_until } =
+        CommandVm::deserialize(vm)
+            .map_err(|error| uncertain(format!("VM {} of `list`: {error}", vm["id"])))?;
     let state = match state {
         CommandVmState::Running => VmState::Live,
         CommandVmState::Stopped => VmState::Stopped,
@@ -135,7 +140,9 @@ fn parse_vm(vm: &Value) -> CloudResult<TaggedVm> {
     let number = node.as_u64().or_else(|| node.as_str()?.parse().ok());
     let number =
         number.ok_or_else(|| uncertain(format!("`node` of VM {id} is {node}, not what `create` got")))?;
-    Ok(TaggedVm { owner, vm: ListedVm { id, node: NodeId(number), state, zone, address, notice, end } })
+    let unbilled_for = billed_until.and_then(find_time_since);
+    let vm = ListedVm { id, node: NodeId(number), state, zone, address, notice, end, unbilled_for };
+    Ok(TaggedVm { owner, vm })
 }
 
 impl RentingCloud for CommandCloud {

@@ -8,7 +8,8 @@ mod placement_groups;
 use crate::boot_log::PREFIX;
 use crate::check::CheckFinding;
 use crate::cloud::{
-    CloudDryRun, CloudResult, OWNER_TAG, RentingCloud, TaggedVm, VmOrder, listed, refused, uncertain,
+    CloudDryRun, CloudResult, OWNER_TAG, RentingCloud, TaggedVm, VmOrder, find_time_since, listed, refused,
+    uncertain,
 };
 use crate::custom_request::flatten;
 use crate::glibc;
@@ -21,6 +22,8 @@ use data_encoding::BASE64;
 use std::collections::BTreeMap;
 use tidegate_scheduler::rental::{FailureKind, ListedVm, VmEnd, VmState};
 use tidegate_scheduler::resources::{Tier, VmSize};
+use time::OffsetDateTime;
+use time::format_description::well_known::Rfc3339;
 
 /// The name of the default image: Canonical's Ubuntu.
 const PLAIN_IMAGE: &str = "ubuntu/images/hvm-ssd-gp3/ubuntu-noble-24.04-*-server-*";
@@ -92,8 +95,19 @@ fn parse_instance(instance: &XmlNode) -> Option<TaggedVm> {
         "Client.VolumeLimitExceeded" => Some(VmEnd::Quota(instance.text("stateReason/message").to_owned())),
         _ => None,
     };
+    let has_ended = matches!(state, VmState::Gone | VmState::Ending);
+    let ended = parse_transition_time(instance.text("reason")).filter(|_| has_ended);
+    let unbilled_for = ended.and_then(|seconds| find_time_since(seconds as f64));
     let TaggedVm { owner, vm } = parse_tagged_vm(instance, "instanceId", state)?;
-    Some(TaggedVm { owner, vm: with_placement(instance, ListedVm { end, ..vm }) })
+    Some(TaggedVm { owner, vm: with_placement(instance, ListedVm { end, unbilled_for, ..vm }) })
+}
+
+/// Returns the Unix time in the reason for an instance's last change of state, such as
+/// `User initiated (2027-03-01 17:05:09 GMT)`.
+fn parse_transition_time(reason: &str) -> Option<i64> {
+    let mut words = reason.rsplit_once('(')?.1.split(' ');
+    let text = format!("{}T{}Z", words.next()?, words.next()?);
+    Some(OffsetDateTime::parse(&text, &Rfc3339).ok()?.unix_timestamp())
 }
 
 /// Returns the account that owns Ubuntu's images. GovCloud and China are partitions with accounts of their own.
@@ -398,5 +412,16 @@ impl RentingCloud for Ec2 {
     fn probe_fast_network(&self, order: &VmOrder) -> Vec<CheckFinding> {
         let rules = CheckFinding::of("fast network", network::probe_security_groups(&self.api, &order.zone));
         [rules].into_iter().chain(placement_groups::probe(&self.api, order)).collect()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_reason_of_a_termination_has_its_time() {
+        assert_eq!(parse_transition_time("User initiated (2027-01-01 00:00:09 GMT)"), Some(1_798_761_609));
+        assert_eq!(parse_transition_time("Service initiated"), None);
     }
 }

@@ -1,6 +1,8 @@
 //! An account as the controller's file describes it: the table `[providers.NAME]`.
 
 use crate::kubernetes::PodSize;
+use crate::money_limit::MoneyLimit;
+use crate::serverless::{self, ServerlessSettings};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -23,21 +25,19 @@ pub struct AccountSettings {
     /// Zones in order of preference; on Kubernetes, values of `topology.kubernetes.io/zone`. Default: any.
     #[serde(default)]
     pub(crate) zones: Vec<String>,
-    /// The [spending limit](./clouds.md#spending-limits) in US dollars per hour.
-    max_hourly_cost: Option<f64>,
-    /// The spending limit in US dollars per month.
-    max_monthly_cost: Option<f64>,
-    /// Whether active runs are stopped and held at `max_monthly_cost`. Default: `false`.
-    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    stop_at_limit: bool,
+    /// The [spending limit](./clouds.md#spending-limits) in US dollars per hour, or `"none"`.
+    max_hourly_cost: Option<MoneyLimit>,
+    /// The spending limit in US dollars per month, or `"none"`. At the limit, runs save and wait.
+    max_monthly_cost: Option<MoneyLimit>,
     /// The maximum number of VMs at any time. Default: 20.
     #[serde(default = "default_max_vms")]
     max_vms: u32,
     /// The workspaces that may use this account, for pools or for runs without a pool. Default: all.
     workspaces: Option<Vec<String>>,
-    /// Whether `compute: serverless` may rent VMs from this account. Default: `true`.
-    #[serde(default = "yes")]
-    pub serverless: bool,
+    /// Whether `compute: serverless` may rent VMs from this account, or a table with the
+    /// [settings of those VMs](./clouds.md#settings-of-serverless-vms). Default: `true`.
+    #[serde(default = "serverless::enabled", with = "serverless")]
+    pub(crate) serverless: Option<ServerlessSettings>,
     /// A CSV file with the columns `size,dedicated,low_priority`. Default: the cloud's price list.
     pub(crate) prices: Option<PathBuf>,
     /// The price of disks in US dollars per GB and month. Default: 0.08; 0 for `command`.
@@ -115,10 +115,6 @@ pub struct AccountSettings {
 
 fn default_max_vms() -> u32 {
     20
-}
-
-fn yes() -> bool {
-    true
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -204,13 +200,22 @@ impl AccountSettings {
         AccountTerms {
             location: place.into_iter().flatten().collect::<Vec<_>>().join(" "),
             limits: SpendingLimits {
-                hourly: self.max_hourly_cost.map(micros),
-                monthly: self.max_monthly_cost.map(micros),
-                is_cap: self.stop_at_limit,
+                hourly: self.max_hourly_cost.and_then(MoneyLimit::micros),
+                monthly: self.max_monthly_cost.and_then(MoneyLimit::micros),
+                ..SpendingLimits::default()
             },
             max_vms: self.max_vms,
-            serverless: Default::default(),
+            serverless: self.serverless.as_ref().map(ServerlessSettings::to_terms).unwrap_or_default(),
+            image_hash: self.serverless.as_ref().map_or(0, ServerlessSettings::hash_image),
         }
+    }
+
+    /// Returns whether the account states neither a spending limit nor `"none"`. Pods without prices need neither.
+    pub fn lacks_limit(&self) -> bool {
+        let is_free = self.kind == CloudKind::Kubernetes
+            && self.prices.is_none()
+            && self.sizes.values().all(|size| size.price == 0.0);
+        self.max_hourly_cost.is_none() && self.max_monthly_cost.is_none() && !is_free
     }
 
     pub fn pacing(&self) -> Pacing {
@@ -255,7 +260,8 @@ impl AccountSettings {
     pub fn check(&self, name: &str) -> Result<(), InvalidAccount> {
         let is_plain =
             |text: &str| text.chars().all(|c| c.is_ascii_lowercase() || c.is_ascii_digit() || c == '-');
-        let amounts = [self.max_hourly_cost, self.max_monthly_cost, self.disk_price, self.address_price];
+        let [hourly, monthly] = [self.max_hourly_cost, self.max_monthly_cost].map(|limit| limit?.dollars());
+        let amounts = [hourly, monthly, self.disk_price, self.address_price];
         let endpoints = [&self.endpoint, &self.login_endpoint, &self.prices_endpoint];
         let what = if !is_plain(name) || !(1..=32).contains(&name.len()) || name.starts_with('-') {
             "a name has up to 32 lower-case letters, digits and `-`".to_owned()
@@ -273,8 +279,8 @@ impl AccountSettings {
             "`namespace` has lower-case letters, digits and `-`".to_owned()
         } else if amounts.into_iter().flatten().any(|amount| !(0.0..1e12).contains(&amount)) {
             "an amount of money is a number of US dollars from 0".to_owned()
-        } else if self.stop_at_limit && self.max_monthly_cost.is_none() {
-            "`stop_at_limit` needs `max_monthly_cost`".to_owned()
+        } else if let Some(what) = self.serverless.as_ref().and_then(ServerlessSettings::find_wrong_key) {
+            what.to_owned()
         } else if self.poll.is_some_and(|poll| !(0.1..=60.0).contains(&poll)) {
             "`poll` is 0.1 to 60 seconds".to_owned()
         } else if self.power_off.as_ref().is_some_and(Vec::is_empty) {

@@ -13,11 +13,12 @@ use std::time::Duration;
 use tidegate_cloud::{CloudAccount, owner_tag};
 use tidegate_os::erased::{ErasedResult, erase};
 use tidegate_provider::RentedSettings;
-use tidegate_scheduler::command::{AccountTerms, ClientCommand, RentalCommand};
+use tidegate_scheduler::command::{AccountTerms, ClientCommand, RentalCommand, ServerlessTerms};
 use tidegate_scheduler::ids::PoolId;
 use tidegate_scheduler::rental::{CloudAnswer, CloudCall, Pacing, Reconciler, RentingPool};
+use tidegate_scheduler::resources::Tier;
 use tidegate_scheduler::time::Millis;
-use tidegate_scheduler::{Core, Input, Refusal, State};
+use tidegate_scheduler::{Core, Input, Refusal, State, version};
 use tokio::sync::{mpsc, oneshot};
 
 /// The maximum interval between two steps of the reconciler.
@@ -86,13 +87,17 @@ async fn drive(controller: &Controller, name: &str, term: u64) -> Option<()> {
         }
         let problem = match (account, known) {
             (Some(account), known) if is_outdated(account, &state, name) || known.is_none() => {
-                register(controller, name, account).await;
+                register(controller, name, find_terms(account, &state)).await;
                 None
             }
             (Some(account), Some(known)) if known.terms.location == account.settings.to_scheduler_settings().location => {
                 let step = reconciler.step(now, &state, &pools(&state, name, account));
                 for (node, event) in step.events {
                     controller.0.handles.core.input(Input::Provider { node, event });
+                }
+                if step.calls.iter().any(|call| lacks_dedicated_price(&state, call)) {
+                    let store = refresh::store_prices(controller.clone(), name.to_owned(), account.clone(), state.fork());
+                    actix_rt::spawn(store);
                 }
                 for call in step.calls {
                     let response = call_cloud(controller.clone(), account.clone(), name, &state, call);
@@ -124,30 +129,40 @@ async fn drive(controller: &Controller, name: &str, term: u64) -> Option<()> {
     }
 }
 
+/// Returns whether `call` creates a low-priority VM whose saving the ledger could not count.
+fn lacks_dedicated_price(state: &State, call: &CloudCall) -> bool {
+    let CloudCall::Create { node, .. } = call else { return false };
+    let Some(id) = state.node(*node).map(|node| node.pool) else { return false };
+    state.pool(id).is_some_and(|pool| pool.settings.tier == Tier::LowPriority)
+        && state.rentals().pool(id).is_some_and(|pool| pool.dedicated_price.is_none())
+}
+
 /// Returns `true` if the account's terms in `state` must be updated from the configuration file. The location is
 /// ignored while VMs exist, because it cannot change then.
 fn is_outdated(account: &CloudAccount, state: &State, name: &str) -> bool {
     state.rentals().account(name).is_some_and(|known| {
-        let settings = account.settings.to_scheduler_settings();
+        let settings = find_terms(account, state);
         let location = if known.meter.vms > 0 { &known.terms.location } else { &settings.location }.clone();
         known.terms != AccountTerms { location, ..settings }
     })
 }
 
-async fn register(controller: &Controller, name: &str, account: &CloudAccount) {
+/// Returns the account's terms in the configuration file, without those that the cluster's machine version cannot store
+/// yet. No VM is created or deleted while the terms are refused.
+fn find_terms(account: &CloudAccount, state: &State) -> AccountTerms {
+    let terms = account.settings.to_scheduler_settings();
+    if state.version() >= version::OFFERS {
+        return terms;
+    }
+    AccountTerms { serverless: ServerlessTerms::default(), image_hash: 0, ..terms }
+}
+
+async fn register(controller: &Controller, name: &str, terms: AccountTerms) {
     match controller.load_sealing_key().await {
         Ok((_, key)) => {
             let cluster = format!("{:012x}", rand::random::<u64>() >> 16);
-            send(
-                controller,
-                RentalCommand::SetAccount {
-                    account: name.to_owned(),
-                    terms: account.settings.to_scheduler_settings(),
-                    cluster,
-                    key,
-                },
-            )
-            .await;
+            send(controller, RentalCommand::SetAccount { account: name.to_owned(), terms, cluster, key })
+                .await;
         }
         Err(error) => tracing::warn!(provider = name, %error, "the provider cannot be set up yet"),
     }

@@ -160,11 +160,11 @@ const CASES: Record<string, ButtonCase> = {
     reset: "tidegate pool apply rent.yml",
     path: "/cost",
     button: "Edit",
-    fields: { "Dollars a month": "200.5", "At the monthly limit": "true" },
+    fields: { "Dollars a month": "200.5" },
     read: readRent,
   },
   "remove spending limits": {
-    reset: "tidegate pool apply rent.yml --set tidegate.max_monthly_cost=5 --set tidegate.stop_at_limit=true",
+    reset: "tidegate pool apply rent.yml --set tidegate.max_monthly_cost=5",
     path: "/pools/rent",
     button: "Set spending limits",
     fields: { "Dollars a month": "" },

@@ -21,7 +21,7 @@ export async function startClusterWithProvider() {
   await writeFile(join(folder, "provider.sh"), PROVIDER);
   await writeFile(
     join(folder, "server.toml"),
-    `[providers.sky]\nkind = "command"\nprogram = ["/bin/sh", "${folder}/provider.sh"]\npoll = 0.25\n`,
+    `[providers.sky]\nkind = "command"\nprogram = ["/bin/sh", "${folder}/provider.sh"]\npoll = 0.25\nmax_monthly_cost = "none"\n`,
   );
   const cluster = await startCluster("--config", join(folder, "server.toml"));
   return { ...cluster, stop: () => cluster.stop().finally(() => rm(folder, { recursive: true })) };

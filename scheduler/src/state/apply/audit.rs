@@ -437,7 +437,9 @@ fn describe_rental(command: &RentalCommand) -> Description {
         RentalCommand::SetAccount { account, .. } | RentalCommand::SetProblem { account, .. } => {
             ("provider.set", None, account.clone())
         }
-        RentalCommand::SetPrice { pool, .. } => ("pool.price", None, pool.to_string()),
+        RentalCommand::SetPrice { pool, .. } | RentalCommand::SetDedicatedPrice { pool, .. } => {
+            ("pool.price", None, pool.to_string())
+        }
         RentalCommand::RenewImage { pool, image, .. } => ("pool.image", None, format!("{pool}: {image}")),
         RentalCommand::Forget { node } => ("node.forget", None, node.to_string()),
         RentalCommand::Join { node, .. } => ("node.join", None, node.to_string()),

@@ -63,6 +63,9 @@ impl State {
                 self.set_isolation(*node, *isolation, context)
             }
             Observation::ToolsReported { node, missing } => self.on_tools_reported(*node, *missing, context),
+            Observation::BillingEnded { node, ago } => {
+                self.end_billing(*node, *ago);
+            }
             Observation::Outage { span } => self.book_outage(*span),
             Observation::Stalls { node, stalls } => self.on_stalls_reported(*node, stalls, context),
             Observation::NodeLost { node } => self.on_node_lost(*node, context),

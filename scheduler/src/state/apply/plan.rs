@@ -334,7 +334,9 @@ impl State {
             if self.nodes.get(&id).and_then(|node| self.cap_lasts(node.pool, self.wall)) != Some(Millis(0)) {
                 return false;
             }
-            self.hold_runs_on(id, context);
+            if !self.has_reached(migration::FIRM_LIMITS) {
+                self.hold_runs_on(id, context);
+            }
             if self.request_stop_all(id, StopCause::Capped, context) {
                 return true;
             }
@@ -371,6 +373,7 @@ impl State {
             let idle = self.now.since(node.since);
             let pool = self.pools.get(&node.pool);
             let cost_micros = pool.map_or(0, |pool| pool.settings.size.cost_micros(1, idle));
+            self.blame_gang(id);
             context.event(What::Incomplete { run, node: id, idle_ms: idle.0, cost_micros });
             let max_pause = if self.has_reached(migration::LONG_GANG_PAUSES) {
                 agreed::GANG_RETRY_MAX
@@ -388,8 +391,7 @@ impl State {
         true
     }
 
-    /// Puts the runs on `node` on hold. Otherwise a run that hangs would move to a fallback pool, or spend the next
-    /// month's money too.
+    /// Puts the runs on `node` on hold, as a monthly limit did in earlier machine versions.
     fn hold_runs_on(&mut self, node: NodeId, context: &mut ApplyContext<'_>) {
         for fence in self.fences_on(node) {
             let Some(id) = self.attempts.get(&fence).map(|attempt| attempt.slot.run) else { continue };

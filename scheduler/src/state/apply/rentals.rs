@@ -10,6 +10,7 @@ use crate::ids::{ContentId, NodeId, PoolId};
 use crate::limits::agreed;
 use crate::machine::Labels;
 use crate::refusal::Refusal;
+use crate::resources::Tier;
 use crate::state::costs::SpendingMeter;
 use crate::state::machines::MachineNode;
 use crate::state::migration;
@@ -60,8 +61,10 @@ impl State {
                         offer.size.hourly_price_micros = *price;
                     }
                     context.touch(IndexUpdate::Pool(*pool));
+                    self.reprice_vms(*pool, context);
                 }
             }
+            RentalCommand::SetDedicatedPrice { pool, price } => self.set_dedicated_price(*pool, Some(*price)),
             RentalCommand::Join { node, key, labels } => return self.join_vm(*node, *key, labels),
             RentalCommand::RenewImage { pool, withdrawn, image } => {
                 if let Some(known) = self.rentals.pools.get_mut(pool)
@@ -178,6 +181,9 @@ impl State {
                 "one {size} costs ${price:.4} an hour, which is more than `max_hourly_cost` allows"
             ));
         }
+        let has_same_vms = find(self).and_then(|id| self.pool(id)).is_some_and(|known| {
+            known.settings.size.name == settings.size.name && known.settings.tier == settings.tier
+        });
         self.apply_pool(settings, context)?;
         if let Some(id) = find(self) {
             let known = self.rentals.pool(id).cloned();
@@ -188,8 +194,52 @@ impl State {
             // Users apply a pool again after fixing a problem, so forget its failures.
             let pool = RentedPool { terms: config.clone(), image_failure: None, failed_boots: 0, ..known };
             self.rentals.pools.insert(id, pool);
+            self.reprice_vms(id, context);
+            if !has_same_vms {
+                self.set_dedicated_price(id, None);
+            }
         }
         Ok(())
+    }
+
+    fn list_vms(&self, pool: PoolId) -> Vec<NodeId> {
+        let all = self.rentals.vms.iter().map(|(id, _)| id);
+        all.filter(|id| self.node(*id).is_some_and(|node| node.pool == pool)).collect()
+    }
+
+    /// Counts the VMs of a low-priority `pool` at its present price from now on, as the cloud does.
+    fn reprice_vms(&mut self, pool: PoolId, context: &mut ApplyContext<'_>) -> Option<()> {
+        let settings = &self.pool(pool)?.settings;
+        let new = settings.size.hourly_price_micros;
+        if settings.tier != Tier::LowPriority || new == 0 || !self.has_reached(migration::FIRM_LIMITS) {
+            return None;
+        }
+
+        let wall = self.wall;
+        for id in self.list_vms(pool) {
+            if self.rentals.vm(id)?.price == new {
+                continue;
+            }
+            self.bill(id);
+            let vm = self.rentals.vms.get_mut(&id)?;
+            let (old, is_billed) = (std::mem::replace(&mut vm.price, new), vm.is_billed());
+            self.meter(pool, |meter| meter.reprice([old, new], is_billed, wall));
+            // Other pools of the account may have room under its hourly limit now.
+            context.touch(IndexUpdate::Quota);
+        }
+        Some(())
+    }
+
+    fn set_dedicated_price(&mut self, pool: PoolId, price: Option<u64>) {
+        if self.rentals.pool(pool).is_none_or(|known| known.dedicated_price == price) {
+            return;
+        }
+        for id in self.list_vms(pool) {
+            self.bill(id);
+        }
+        if let Some(known) = self.rentals.pools.get_mut(&pool) {
+            known.dedicated_price = price;
+        }
     }
 
     /// Admits the VM of the node `id` as a machine. A VM's token works only once, but a repeated request with the same
@@ -250,6 +300,16 @@ impl State {
         self.meter(pool, |meter| meter.begin(price, from, wall))
     }
 
+    /// Ends the cost of the VM of the node `id` at the time `ago`. What the ledger has already stays in it.
+    pub(super) fn end_billing(&mut self, id: NodeId, ago: Millis) -> Option<()> {
+        let (pool, wall) = (self.nodes.get(&id)?.pool, self.wall);
+        self.bill_until(id, wall.before(ago));
+        let vm = self.rentals.vms.get_mut(&id).filter(|vm| vm.is_billed())?;
+        vm.notes.has_ended = true;
+        let (price, until) = (vm.price, vm.billed_until?);
+        self.meter(pool, |meter| meter.stop(price, until, wall))
+    }
+
     pub(super) fn on_vm_ready(&mut self, id: NodeId, pool: PoolId) -> Option<()> {
         self.bill(id);
         let vm = self.rentals.vms.get_mut(&id)?;
@@ -282,8 +342,9 @@ impl State {
 
     pub(super) fn on_vm_gone(&mut self, id: NodeId, pool: PoolId) -> Option<()> {
         self.bill(id);
+        self.mark_cost_in_vain(id, pool);
         let vm = self.rentals.vms.remove(&id)?;
         let wall = self.wall;
-        self.meter(pool, |meter| meter.end(vm.price, vm.billed_until.is_some(), wall))
+        self.meter(pool, |meter| meter.end(vm.price, vm.is_billed(), wall))
     }
 }

@@ -155,7 +155,7 @@ impl State {
     /// Bills all VMs for a period of `span` without a leader, which has just ended.
     pub(in crate::state) fn book_outage(&mut self, span: Millis) {
         let mut pools: BTreeMap<CostKey, BilledVms> = BTreeMap::new();
-        for (id, vm) in self.rentals.vms.iter().filter(|(_, vm)| vm.billed_until.is_some()) {
+        for (id, vm) in self.rentals.vms.iter().filter(|(_, vm)| vm.is_billed()) {
             if let Some(key) = self.node(id).and_then(|node| self.cost_key(node.pool, None)) {
                 let vms = pools.entry(key).or_default();
                 vms.count += 1;

@@ -5,7 +5,7 @@ use crate::mutants::{self, Mutant};
 use crate::time::{Millis, WallMicros};
 use serde::{Deserialize, Serialize};
 
-const HOUR: u64 = 3_600_000;
+pub(super) const HOUR: u64 = 3_600_000;
 
 /// The cluster time and the wall-clock time of one moment, such as that of an entry.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]

@@ -36,6 +36,7 @@ impl ReleasedVm {
             address: String::new(),
             notice: None,
             end: None,
+            unbilled_for: None,
         };
         let mut deletions = 0;
         for _ in 0..seconds {

@@ -56,6 +56,7 @@ impl Sky {
                     address: String::new(),
                     notice: None,
                     end: None,
+                    unbilled_for: None,
                 };
                 self.vms.push(vm.clone());
                 CloudAnswer::Created { node, result: Ok(vm) }

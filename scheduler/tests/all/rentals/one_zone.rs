@@ -14,7 +14,7 @@ impl TwoVms {
     fn new(is_one_zone: bool) -> TwoVms {
         let mut cluster = with_account(SpendingLimits::default());
         apply(&mut cluster, "spot", PRICE, RentalTerms::default()).unwrap();
-        submit(&mut cluster, "train", 2, Need::WholeNode);
+        submit_gang(&mut cluster, 2);
         let reconciler = Reconciler::new(Pacing::every(Millis::seconds(5)));
         let mut two = TwoVms { cluster, reconciler, is_one_zone, now: Millis(0) };
         two.step();
@@ -50,7 +50,7 @@ impl TwoVms {
     }
 }
 
-fn live_vm(node: u64, zone: &str) -> ListedVm {
+pub(super) fn live_vm(node: u64, zone: &str) -> ListedVm {
     ListedVm {
         id: format!("i-{node}"),
         node: NodeId(node),
@@ -59,6 +59,7 @@ fn live_vm(node: u64, zone: &str) -> ListedVm {
         address: String::new(),
         notice: None,
         end: None,
+        unbilled_for: None,
     }
 }
 

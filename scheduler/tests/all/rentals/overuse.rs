@@ -27,6 +27,7 @@ fn end_vm(overuse: Option<&str>) -> Option<String> {
         address: String::new(),
         notice: None,
         end: overuse.map(|message| VmEnd::Storage(message.to_owned())),
+        unbilled_for: None,
     };
     reconciler.answer(Millis(0), CloudAnswer::Listed(Ok(vec![vm])));
     for (node, event) in reconciler.step(Millis(0), cluster.core.state(), &pools).events {

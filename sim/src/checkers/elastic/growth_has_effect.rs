@@ -90,7 +90,7 @@ impl GrowthPromise {
                 || has_outage(at.after)
         });
         is_lost
-            || has_surplus(at.before, self.pool, pool)
+            || has_surplus(at.before, self.pool, pool, at.after.moment())
             || list_upcoming(at.before, at.before.wall(), &[]).iter().any(|booking| booking.pool == self.pool)
     }
 

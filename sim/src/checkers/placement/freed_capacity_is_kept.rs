@@ -98,7 +98,7 @@ impl PreemptionPromise {
             || self.nodes.iter().any(is_lost)
             || at.changes.events.iter().any(|event| is_changed(&event.what))
             || at.before.runs().iter().any(outranks)
-            || has_surplus(at.after, self.pool, pool)
+            || has_surplus(at.after, self.pool, pool, at.after.moment())
             || is_near_running_limit(at, pool)
             || [at.before, at.after].into_iter().any(|state| self.is_forbidden(at, state, id))
     }

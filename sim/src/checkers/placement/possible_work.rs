@@ -175,7 +175,7 @@ fn is_kept_for_savings(state: &State, id: PoolId, pool: &Pool) -> bool {
 /// Returns a node of `pool` that should have been released by now (L7), if any.
 fn surplus_node(state: &State, id: PoolId, pool: &Pool, context: &ScanContext<'_>) -> Option<NodeId> {
     let emptied = |node: &Node| matches!(node.phase, NodePhase::Draining { .. }) && node.attempts.is_empty();
-    let over = over_quota(state);
+    let over = over_quota(state, Now { time: context.now, wall: context.wall });
     let is_shed = |id: &NodeId, node: &Node| node.is_idle() && over.contains(id);
     if let Some((node, _)) = nodes(state, id).find(|(id, node)| emptied(node) || is_shed(id, node)) {
         return Some(node);
@@ -232,7 +232,7 @@ fn scan_queue(state: &State, id: PoolId, pool: &Pool, context: &ScanContext<'_>)
         return None;
     }
     queue.retain(|one| NaiveDemand::of(one.run).members <= limit.for_run(state, one.id, one.run));
-    let capacity = open(state, id, pool, &silent);
+    let capacity = open(state, id, pool, &silent, Now { time: context.now, wall: context.wall });
     let list_places =
         |run: &Run| constraints.limit_to_spare(run.need, capacity.count_free(&run.need, &BTreeSet::new()));
     let (fitting, blocked): (Vec<WaitingRun<'_>>, Vec<_>) =

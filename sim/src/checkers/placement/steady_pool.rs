@@ -15,6 +15,7 @@ use tidegate_scheduler::command::{Command, Place, PlanCommand};
 use tidegate_scheduler::ids::{PoolId, RunId};
 use tidegate_scheduler::policy::Backfill;
 use tidegate_scheduler::state::pools::Pool;
+use tidegate_scheduler::state::quota::Now;
 use tidegate_scheduler::state::runs::Run;
 
 /// A run that may start, and how many of its elements may.
@@ -133,7 +134,7 @@ pub(crate) fn find_uncontested_capacity<'a>(
     if waiting.iter().any(may_be_ahead)
         || state.claims().any(|(_, claim)| claim.pool == id)
         || list_upcoming(state, at.after.wall(), at.commands).iter().any(|booking| booking.pool == id)
-        || has_surplus(state, id, pool)
+        || has_surplus(state, id, pool, at.after.moment())
         || has_unconfined_machine(state, id)
     {
         return None;
@@ -169,11 +170,11 @@ pub(crate) fn is_near_running_limit(at: &AppliedEntry<'_>, pool: &Pool) -> bool 
     })
 }
 
-/// Returns whether some nodes of the pool take no runs because of its maximum size or a quota.
-pub(crate) fn has_surplus(state: &State, id: PoolId, pool: &Pool) -> bool {
+/// Returns whether some nodes of the pool take no runs because of its maximum size, a quota or a budget.
+pub(crate) fn has_surplus(state: &State, id: PoolId, pool: &Pool, now: Now) -> bool {
     let serving = state.nodes().filter(|(_, node)| node.pool == id && node.serves()).count();
     let is_of_pool = |node| state.node(node).is_some_and(|node| node.pool == id);
-    serving > pool.settings.max_instances as usize || over_quota(state).into_iter().any(is_of_pool)
+    serving > pool.settings.max_instances as usize || over_quota(state, now).into_iter().any(is_of_pool)
 }
 
 /// Returns whether, before this entry, a pool could get no further node, had no claim, constraint or restriction, made no
@@ -188,7 +189,7 @@ pub(super) fn is_steady(at: &AppliedEntry<'_>, id: PoolId, pool: &Pool) -> bool 
         && !nodes().any(|node| node.is_coming())
         && attempts.all(|attempt| attempt.stopping.is_none() && attempt.until > at.after.now())
         && !state.claims().any(|(_, claim)| claim.pool == id)
-        && !has_surplus(state, id, pool)
+        && !has_surplus(state, id, pool, at.after.moment())
         && !is_constrained(state, id)
         && pool.settings.policy.backfill != Backfill::Predicted
         && !is_restricted(state, id, at.after.wall())

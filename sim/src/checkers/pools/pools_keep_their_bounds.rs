@@ -235,8 +235,9 @@ fn judge(commands: &[Command], state: &State, context: &PassContext<'_>, wall: W
             PoolAtRelease { pool, serving, min_nodes: min, left: if holds { 0 } else { left }, now };
         for (node, reason) in releases {
             let Some(entry) = state.node(node) else { continue };
-            let is_shed =
-                reason == ReleaseReason::PoolShrunk && entry.is_idle() && over_quota(state).contains(&node);
+            let is_shed = reason == ReleaseReason::PoolShrunk
+                && entry.is_idle()
+                && over_quota(state, Now { time: now, wall }).contains(&node);
             // A gang that the provider supplies only in part gives its nodes back at once.
             let is_given_back = matches!(reason, ReleaseReason::Incomplete { run } if state.claim(run).is_some_and(|claim| claim.is_refused))
                 && (entry.is_idle() || entry.is_coming())

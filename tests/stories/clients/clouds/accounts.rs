@@ -103,6 +103,37 @@ fn quota_is_read_from_the_cloud_and_serverless_runs_get_the_cheapest_size() -> R
 }
 
 #[test]
+fn an_account_sets_its_serverless_vms_and_must_state_a_limit() -> Result<()> {
+    let Some(cloud) = StandInCloud::start("serverless table", "azure")? else { return Ok(()) };
+    let home = TestHome::new()?;
+    let image = "Canonical:ubuntu-24_04-lts:server:24.04.202609090";
+    let table = format!(
+        "serverless = {{idle_time = 0, image = '{image}', disk_gb = 64, max_price = 0.15, sizes = ['Standard_D4s_v5']}}\n"
+    );
+    let account = cloud.account().replace("max_hourly_cost = 'none'\n", &table);
+    let cluster = up(&home, "server.toml", &account)?;
+    for command in [&["provider", "check", "sky"][..], &["doctor"]] {
+        let output = cluster.tidegate(command)?.ended_with(1)?.stdout;
+        ensure!(output.contains("has no spending limit"), "{output}");
+    }
+
+    let job = cluster.job("command: sleep 2\ncompute: serverless\nresources: {cpus: 1}\n")?;
+    let refusal = cluster.tidegate(["submit", &job])?;
+    ensure!(refusal.stderr.contains("up to $0.15 an hour (`serverless.max_price`)"), "{refusal}");
+    cluster.tidegate(["submit", &job, "--spot", "--name", "cheap"])?.succeeded()?;
+    wait_for_run(&cluster, "cheap", "Completed")?;
+    let vm = cloud.wait_until_clean()?.vms.into_iter().find(|vm| vm.ours).context("a VM")?;
+    let storage = &vm.request["storageProfile"];
+    ensure!(vm.size == "Standard_D4s_v5" && storage["osDisk"]["diskSizeGB"] == 64, "{vm:?}");
+    ensure!(storage["imageReference"]["version"] == "24.04.202609090", "{vm:?}");
+
+    ensure!(cluster.run("cheap")?["cost"]["spot_saving"].as_f64() > Some(0.0));
+    let report = cluster.tidegate(["cost"])?.succeeded()?.stdout;
+    ensure!(report.contains("without work: $") && report.contains("on spot VMs."), "{report}");
+    cluster.tidegate(["down"])?.succeeded().map(drop)
+}
+
+#[test]
 fn orphaned_vms_power_off_and_are_found_by_the_next_cluster() -> Result<()> {
     let Some(cloud) = StandInCloud::start("power off", "azure")? else { return Ok(()) };
     let home = TestHome::new()?;

@@ -53,7 +53,16 @@ fn cost_table(by: &str, report: &CostReport) -> String {
     };
     let rows = report.items.iter().map(|item| row(name(item), &item.cost));
     let total = row(format!("total ({})", report.period), &report.total);
-    table([&by.to_uppercase(), "VM HOURS", "WORK", "LOST", "BOOT", "IDLE", "TOTAL"], rows.chain([total]))
+    let mut text =
+        table([&by.to_uppercase(), "VM HOURS", "WORK", "LOST", "BOOT", "IDLE", "TOTAL"], rows.chain([total]));
+
+    let waste = report.total.describe_waste().map(|waste| format!("Spent {waste}."));
+    let savings = report.total.describe_savings().map(|savings| format!("Saved {savings}."));
+    let summary: String = waste.into_iter().chain(savings).map(|line| line + "\n").collect();
+    if !summary.is_empty() {
+        text = format!("{}\n\n{summary}", text.trim_end());
+    }
+    text
 }
 
 /// Returns `true` if `cost` is for VMs whose price is unknown: it is zero despite at least a second of VM time. A VM
@@ -67,15 +76,15 @@ pub(super) fn format_spending(view: &SpendingView) -> [String; 2] {
     let of = |(spent, limit): (f64, Option<f64>)| {
         dollars(spent) + &limit.map(|limit| format!(" of {}", dollars(limit))).unwrap_or_default()
     };
-    let cap = if view.stop_at_limit { " (cap)" } else { "" };
-    [of((view.hourly_cost, view.max_hourly_cost)), of((view.monthly_cost, view.max_monthly_cost)) + cap]
+    [of((view.hourly_cost, view.max_hourly_cost)), of((view.monthly_cost, view.max_monthly_cost))]
 }
 
-/// Formats the cost of a run, including the part for lost work.
+/// Formats the cost of a run, including the part for lost work, and what it has saved.
 pub(crate) fn format_run_cost(cost: &CostView) -> String {
     if has_no_price(cost) {
         return "unknown: its VM size has no price".to_owned();
     }
     let lost = (cost.lost > 0.0).then(|| format!(", of which {} for work that was lost", dollars(cost.lost)));
-    dollars(cost.total) + &lost.unwrap_or_default()
+    let saved = cost.describe_savings().map(|savings| format!("; saved {savings}"));
+    dollars(cost.total) + &lost.unwrap_or_default() + &saved.unwrap_or_default()
 }

@@ -3,13 +3,16 @@
 use super::Severity::{Failed, Warning};
 use super::checks::Examination;
 use super::{CLUSTER, ConditionView};
-use crate::{PoolView, QuotaView, SpendingView, format_count, format_dollars, format_size};
+use crate::{CostView, PoolView, QuotaView, SpendingView, format_count, format_dollars, format_size};
+
+/// The share of a month's cost, and the amount in US dollars, from which money spent without work is reported.
+const WASTED_SHARE: f64 = 0.25;
+const WASTED_DOLLARS: f64 = 1.0;
 
 /// Returns the end of a sentence about a pool or a provider, if it has reached its monthly spending limit.
 pub fn describe_spent_budget(spending: &SpendingView) -> Option<String> {
     let limit = spending.max_monthly_cost.filter(|limit| spending.monthly_cost >= *limit)?;
-    let held = if spending.stop_at_limit { ", and those that were active are held" } else { "" };
-    Some(format!("has spent its {} of this month, so no run starts there{held}", format_dollars(limit)))
+    Some(format!("has spent its {} of this month, so no run starts there", format_dollars(limit)))
 }
 
 /// Returns a condition if the workspace `name` stores as many bytes as its `limit`.
@@ -71,6 +74,26 @@ impl Examination<'_> {
                     Failed,
                     format!("{name} {spent}"),
                     "raise `max_monthly_cost` in the controllers' files, and restart them",
+                );
+            }
+            if provider.lacks_limit {
+                self.add(
+                    "providers.no-limit",
+                    name,
+                    Failed,
+                    format!("{name} has no spending limit"),
+                    "set `max_monthly_cost` in the controllers' files to an amount, or to \"none\", and restart them",
+                );
+            }
+            let is_wasteful =
+                |cost: &CostView| cost.without_work >= WASTED_DOLLARS.max(WASTED_SHARE * cost.total);
+            if let Some(waste) = provider.cost.filter(is_wasteful).and_then(|cost| cost.describe_waste()) {
+                self.add(
+                    "providers.waste",
+                    name,
+                    Warning,
+                    format!("this month, {name} has spent {waste}"),
+                    "`tidegate cost` shows the pools; shorten their idle time, repair their boots, or let runs save more often",
                 );
             }
         }

@@ -7,7 +7,7 @@ use crate::reader::fields::Field;
 use super::{Accelerator, POOL_SETTINGS};
 
 /// Keys of `tidegate` that a pool of rented VMs has.
-const RENTED_SETTINGS: [&str; 14] = [
+const RENTED_SETTINGS: [&str; 13] = [
     "accelerator",
     "image",
     "disk_gb",
@@ -19,14 +19,9 @@ const RENTED_SETTINGS: [&str; 14] = [
     "power_off_after",
     "max_hourly_cost",
     "max_monthly_cost",
-    "stop_at_limit",
     "conda",
     "containers",
 ];
-
-/// The maximum size of the `setup` script. EC2 accepts 16 KiB of user data, of which Tidegate's own script needs a
-/// part.
-const SETUP_BYTES: usize = 8 << 10;
 
 /// The settings of a pool of rented VMs, as they are written.
 #[derive(Debug, Clone, Default, PartialEq)]
@@ -45,13 +40,16 @@ pub struct RentedPoolSpec {
     /// The limit on the pool's hourly cost, in US dollars. `max_monthly_cost` is in US dollars too.
     pub max_hourly_cost: Option<f64>,
     pub max_monthly_cost: Option<f64>,
-    pub stop_at_limit: bool,
     pub conda: Option<bool>,
     pub containers: Option<bool>,
     pub accelerator: Option<Accelerator>,
 }
 
 impl RentedPoolSpec {
+    /// The maximum size of the `setup` script. EC2 accepts 16 KiB of user data, of which Tidegate's own script needs a
+    /// part.
+    pub const SETUP_BYTES: usize = 8 << 10;
+
     /// Reads the map `tidegate`. The settings that all pools have are read elsewhere.
     pub(super) fn read(field: &Field<'_>, provider: &str) -> Result<RentedPoolSpec, SpecError> {
         let mut pool = RentedPoolSpec { provider: provider.to_owned(), ..RentedPoolSpec::default() };
@@ -64,9 +62,10 @@ impl RentedPoolSpec {
                 "zones" => pool.zones = value.list()?.iter().map(Field::text).collect::<Result<_, _>>()?,
                 "public_ip" => pool.public_ip = Some(value.boolean()?),
                 "fast_network" => pool.fast_network = Some(value.boolean()?),
-                "setup" if value.text()?.len() > SETUP_BYTES => {
+                "setup" if value.text()?.len() > Self::SETUP_BYTES => {
                     return Err(value.contradiction(format!(
-                        "it has more than {SETUP_BYTES} bytes; let it fetch a longer script"
+                        "it has more than {} bytes; let it fetch a longer script",
+                        Self::SETUP_BYTES
                     )));
                 }
                 "setup" => pool.setup = Some(value.name("a shell script")?),
@@ -74,7 +73,6 @@ impl RentedPoolSpec {
                 "power_off_after" => pool.power_off_after = Some(value.duration(1)?),
                 "max_hourly_cost" => pool.max_hourly_cost = Some(parse_dollars(&value)?),
                 "max_monthly_cost" => pool.max_monthly_cost = Some(parse_dollars(&value)?),
-                "stop_at_limit" => pool.stop_at_limit = value.boolean()?,
                 "conda" => pool.conda = Some(value.boolean()?),
                 "containers" => pool.containers = Some(value.boolean()?),
                 key if POOL_SETTINGS.contains(&key) => {}
@@ -89,10 +87,6 @@ impl RentedPoolSpec {
                     )));
                 }
             }
-        }
-        if pool.stop_at_limit && pool.max_monthly_cost.is_none() {
-            let advice = "for the account's limit, set it in the controller's file";
-            return Err(field.contradiction(format!("`stop_at_limit` needs `max_monthly_cost`; {advice}")));
         }
         Ok(pool)
     }

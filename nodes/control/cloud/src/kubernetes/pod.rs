@@ -62,7 +62,7 @@ pub(crate) struct PodSize {
     node_selector: BTreeMap<String, String>,
     /// The price in US dollars per hour. Default: 0.
     #[serde(default)]
-    price: f64,
+    pub(crate) price: f64,
 }
 
 impl PodSize {

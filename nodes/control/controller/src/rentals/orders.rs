@@ -4,9 +4,9 @@ use super::on_thread;
 use crate::controller::Controller;
 use crate::program_digest::compute_program_digest;
 use std::fmt::Display;
+use std::sync::Arc;
 use tidegate_api::JoinTokenText;
 use tidegate_cloud::{BootOrder, CloudAccount, VmOrder};
-use tidegate_provider::RentedSettings;
 use tidegate_scheduler::Core;
 use tidegate_scheduler::ids::NodeId;
 use tidegate_scheduler::rental::{CallFailure, FailureKind};
@@ -17,7 +17,7 @@ fn refused(why: impl Display) -> CallFailure {
 
 pub(super) async fn order(
     controller: &Controller,
-    account: &CloudAccount,
+    account: &Arc<CloudAccount>,
     owner: String,
     node: NodeId,
     zone: String,
@@ -28,8 +28,12 @@ pub(super) async fn order(
     };
     let found = controller.read(read).await.map_err(refused)?;
     let secret = controller.derive_vm_secret(node).await.map_err(refused)?;
-    let ((pool, image), secret) = found.zip(secret).ok_or_else(|| refused("the node is gone"))?;
-    let settings = RentedSettings::parse(&pool.provider).map_err(refused)?;
+    let ((pool, mut image), secret) = found.zip(secret).ok_or_else(|| refused("the node is gone"))?;
+    let settings = account.settings.read_pool_settings(&pool).map_err(refused)?;
+    if image.is_empty() {
+        let (account, pool) = (account.clone(), pool.clone());
+        image = on_thread(move || account.resolve_inherited_image(&pool)).await?;
+    }
     let servers = account.resolve_servers(controller.list_urls().await.map_err(refused)?)?;
     let token =
         JoinTokenText { servers: servers.clone(), authority: controller.authority_fingerprint(), secret };

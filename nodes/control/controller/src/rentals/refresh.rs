@@ -9,7 +9,8 @@ use tidegate_cloud::{CloudAccount, PoolImage};
 use tidegate_provider::{Catalogue, RentedSettings};
 use tidegate_scheduler::command::RentalCommand;
 use tidegate_scheduler::rental::CallFailure;
-use tidegate_scheduler::{Core, State};
+use tidegate_scheduler::resources::Tier;
+use tidegate_scheduler::{Core, State, version};
 
 /// The number of refresh rounds between two reads of the price list. Twelve rounds take an hour.
 const PRICE_ROUNDS: u64 = 12;
@@ -49,6 +50,24 @@ pub(super) async fn keep_fresh(controller: Controller, name: String, account: Ar
     }
 }
 
+/// Stores the account's known prices in `state` at once, for a pool whose first VM should not wait for the next round.
+pub(super) async fn store_prices(
+    controller: Controller,
+    name: String,
+    account: Arc<CloudAccount>,
+    state: State,
+) {
+    let (named, catalogue) = (name.clone(), controller.catalogue());
+    match on_thread(move || compute_price_changes(&state, &named, &account, &catalogue)).await {
+        Ok(commands) => {
+            for command in commands {
+                send(&controller, command).await;
+            }
+        }
+        Err(failure) => tracing::warn!(provider = name, %failure, "prices stay as they are"),
+    }
+}
+
 /// Returns the commands that update the prices of the account's pools to the current offers. A pool whose price is no
 /// longer known keeps its old price.
 fn compute_price_changes(
@@ -58,18 +77,28 @@ fn compute_price_changes(
     catalogue: &Catalogue,
 ) -> Result<Vec<RentalCommand>, CallFailure> {
     let offers = account.list_offers(catalogue)?;
-    let pools = state
-        .pools()
-        .filter(|(id, pool)| pool.settings.region == name && state.rentals().pool(*id).is_some());
-    let changes = pools.filter_map(|(id, pool)| {
+    let mut changes = Vec::new();
+    for (id, pool) in state.pools().filter(|(_, pool)| pool.settings.region == name) {
         let settings = &pool.settings;
-        let extras = account.extras(&RentedSettings::parse(&pool.settings.provider).ok()?);
-        let offer = offers.iter().find(|offer| offer.size.name == settings.size.name)?;
-        let price = offer.to_priced_size(settings.tier, extras).hourly_price_micros;
-        (price != 0 && price != settings.size.hourly_price_micros)
-            .then_some(RentalCommand::SetPrice { pool: id, price })
-    });
-    Ok(changes.collect())
+        let offer = offers.iter().find(|offer| offer.size.name == settings.size.name);
+        let (Some(offer), Some(rented), Ok(own)) =
+            (offer, state.rentals().pool(id), account.settings.read_pool_settings(settings))
+        else {
+            continue;
+        };
+        let find_price = |tier| offer.to_priced_size(tier, account.extras(&own)).hourly_price_micros;
+
+        let price = find_price(settings.tier);
+        if price != 0 && price != settings.size.hourly_price_micros {
+            changes.push(RentalCommand::SetPrice { pool: id, price });
+        }
+        let price = find_price(Tier::Dedicated);
+        let is_compared = settings.tier == Tier::LowPriority && state.version() >= version::FIRM_LIMITS;
+        if is_compared && price != 0 && Some(price) != rented.dedicated_price {
+            changes.push(RentalCommand::SetDedicatedPrice { pool: id, price });
+        }
+    }
+    Ok(changes)
 }
 
 /// Returns the commands that replace the images that the cloud has withdrawn, in the pools that do not pin theirs.

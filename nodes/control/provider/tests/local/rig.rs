@@ -162,6 +162,7 @@ impl Rig {
             ProviderEvent::Refused { reason, .. } | ProviderEvent::OutOfMemory { reason, .. } => Some(reason),
             ProviderEvent::Booting
             | ProviderEvent::Created { .. }
+            | ProviderEvent::BillingEnded { .. }
             | ProviderEvent::Placed { .. }
             | ProviderEvent::Evicted { .. }
             | ProviderEvent::Gone => None,

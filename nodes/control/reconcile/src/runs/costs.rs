@@ -32,8 +32,20 @@ pub async fn load_for_run(app: &Services, run: RunId) -> ReconcileResult<Option<
     Ok(load_for_runs(app, vec![run]).await?.pop().flatten())
 }
 
-pub fn view(CostParts { work, lost, boot, idle, vm_micros }: CostParts) -> CostView {
-    let [total, work, lost, boot, idle] =
-        [work + lost + boot + idle, work, lost, boot, idle].map(|nanos| (nanos / 1000) as f64 / 1e6);
-    CostView { total, work, lost, boot, idle, vm_seconds: (vm_micros / 1000) as f64 / 1000.0 }
+pub fn view(parts: CostParts) -> CostView {
+    let dollars = |nanos: u64| (nanos / 1000) as f64 / 1e6;
+    let without_work = parts.lost + parts.boot + parts.idle;
+    CostView {
+        total: dollars(parts.work + without_work),
+        work: dollars(parts.work),
+        lost: dollars(parts.lost),
+        boot: dollars(parts.boot),
+        idle: dollars(parts.idle),
+        vm_seconds: (parts.vm_micros / 1000) as f64 / 1000.0,
+        without_work: dollars(without_work),
+        failed_boots: dollars(parts.failed_boots),
+        unstarted_gangs: dollars(parts.unstarted_gangs),
+        spot_saving: (parts.spot_saving / 1000) as f64 / 1e6,
+        merge_saving: dollars(parts.merge_saving),
+    }
 }

@@ -56,7 +56,7 @@ pub(crate) fn describe_preparation(app: &App, search: ToolSearch) -> Preparation
         addresses: app.config.outside.mirrors.keys().cloned().collect(),
         local: Some(LocalPreparationView {
             packages: app.controller.settings().conda(),
-            serverless: !app.controller.accounts().values().any(|account| account.settings.serverless),
+            serverless: !app.controller.accounts().values().any(|account| account.settings.is_serverless()),
             tools,
             search_path: std::env::var(tidegate_os::env_vars::PATH).ok(),
         }),

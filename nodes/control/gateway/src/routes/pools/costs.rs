@@ -9,6 +9,7 @@ use tidegate_api::{CostGroup, CostQuery, CostReport, CostRow, SpendingView, form
 use tidegate_controller::wall;
 use tidegate_reconcile::runs::costs::view;
 use tidegate_scheduler::State;
+use tidegate_scheduler::allowance::Period;
 use tidegate_scheduler::command::SpendingLimits;
 use tidegate_scheduler::ids::RunId;
 use tidegate_scheduler::sorting::CompactSort;
@@ -16,10 +17,12 @@ use tidegate_scheduler::state::costs::{CostParts, SpendingMeter};
 use tidegate_scheduler::time::WallMicros;
 use tidegate_store::RunHistory;
 
-/// Reports what rented VMs have cost so far, broken down into work, lost work, boots and idle time.
+/// Reports what rented VMs have cost so far, broken down into work, lost work, boots and idle time, and what
+/// low-priority VMs and merges have saved.
 ///
-/// A VM counts at the price that it had when it was requested, from its creation until the cloud no longer bills it. A
-/// run is charged for its largest share of any resource of the VM, and for its descendant runs.
+/// A VM counts from its creation until the cloud no longer bills it: a dedicated one at its first price, and a
+/// low-priority one at its present price. A run is charged for its largest share of any resource of the VM, and for its
+/// descendant runs.
 #[utoipa::path(operation_id = "report_costs", tag = "providers", params(CostQuery), responses(
     (status = 200, description = "The cost report.", body = CostReport),
 ))]
@@ -145,6 +148,20 @@ fn is_period(text: &str) -> bool {
     text.split('-').count() <= 3 && text.split('-').zip([(4, 9999), (2, 12), (2, 31)]).all(is_part)
 }
 
+/// Returns what each account has cost in the present month.
+pub(super) fn sum_month_by_account(state: &State) -> BTreeMap<Box<str>, CostParts> {
+    let mut sums: BTreeMap<Box<str>, CostParts> = BTreeMap::new();
+    if state.rentals().accounts().next().is_none() {
+        return sums;
+    }
+    let now = state.plausible_wall(wall());
+    let (month, next) = Period::Month.around(now);
+    for (_, key, parts) in state.ledger_at(now).days().filter(|(day, ..)| (month..next).contains(day)) {
+        *sums.entry(key.provider.clone()).or_default() += parts;
+    }
+    sums
+}
+
 pub(super) fn dollars(micros: u64) -> f64 {
     micros as f64 / 1e6
 }
@@ -155,7 +172,6 @@ pub(super) fn spending_view(state: &State, meter: &SpendingMeter, limits: Spendi
         max_hourly_cost: limits.hourly.map(dollars),
         monthly_cost: dollars(meter.month(state.plausible_wall(wall()))),
         max_monthly_cost: limits.monthly.map(dollars),
-        stop_at_limit: limits.is_cap,
     }
 }
 

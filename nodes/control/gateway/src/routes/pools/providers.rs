@@ -1,6 +1,6 @@
 //! Lists and checks provider accounts, reads their sizes and quota, and deletes what another cluster has left there.
 
-use super::costs::spending_view;
+use super::costs::{spending_view, sum_month_by_account};
 use super::{quotas, sizes as size_list};
 use crate::app::App;
 use crate::caller::Caller;
@@ -15,6 +15,7 @@ use tidegate_api::{
 };
 use tidegate_cloud::{CheckFinding, CheckVerdict, CloudAccount, SizeOffer, owner_tag};
 use tidegate_controller::on_thread;
+use tidegate_reconcile::runs::costs;
 use tidegate_scheduler::access::Act;
 use tidegate_scheduler::command::{ClientCommand, CloudLimit, QuotaKey, RentalCommand};
 use tidegate_scheduler::ids::NodeId;
@@ -90,6 +91,7 @@ pub(crate) fn views(app: &App, state: &tidegate_scheduler::State) -> Vec<Provide
         .rentals()
         .accounts()
         .filter(|(name, _)| app.controller.accounts().contains_key(*name) || has_pools(name));
+    let months = sum_month_by_account(state);
     let views = accounts.map(|(name, account)| ProviderView {
         name: name.to_owned(),
         location: account.terms.location.clone(),
@@ -105,6 +107,8 @@ pub(crate) fn views(app: &App, state: &tidegate_scheduler::State) -> Vec<Provide
         }),
         problem_since: account.problem.as_ref().and_then(|(since, _)| Timestamp::of(*since)),
         longest_deletion_s: state.longest_deletion(name).0 / 1000,
+        lacks_limit: app.controller.accounts().get(name).is_some_and(|own| own.settings.lacks_limit()),
+        cost: months.get(name).copied().map(costs::view),
     });
     views.collect()
 }

@@ -120,7 +120,7 @@ fn build_terms(rented: &RentedPoolSpec, image: PoolImage) -> RentalTerms {
         limits: SpendingLimits {
             hourly: rented.max_hourly_cost.map(micros),
             monthly: rented.max_monthly_cost.map(micros),
-            is_cap: rented.stop_at_limit,
+            ..SpendingLimits::default()
         },
         boot_timeout: rented.boot_timeout.map_or(RentalTerms::default().boot_timeout, Millis::seconds),
         image: image.id,
@@ -263,7 +263,7 @@ pub(super) fn file_settings(provider: &str, own: &RentedSettings, rental: &Renta
         "accelerator": own.accelerator, "checkpoint_store": own.checkpoint_store,
         "mounts": Some(&own.mounts).filter(|mounts| !mounts.is_empty()),
         "max_hourly_cost": rental.limits.hourly.map(dollars), "max_monthly_cost": rental.limits.monthly.map(dollars),
-        "stop_at_limit": rental.limits.is_cap.then_some(true), "fast_network": own.fast_network,
+        "fast_network": own.fast_network,
     });
     if let Some(keys) = all.as_object_mut() {
         keys.retain(|_, value| !value.is_null());

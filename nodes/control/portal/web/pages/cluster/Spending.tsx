@@ -24,7 +24,6 @@ type Pool = Schema<"PoolView">;
 const LABELS = {
   "tidegate.max_hourly_cost": "Dollars an hour",
   "tidegate.max_monthly_cost": "Dollars a month",
-  "tidegate.stop_at_limit": "At the monthly limit",
 };
 
 const formatSpending = (spent = 0, limit?: number | null) =>
@@ -81,10 +80,8 @@ function SpendingForm({ pool, onClose }: { pool: Pool; onClose: () => void }) {
   const before = {
     max_hourly_cost: String(spending?.max_hourly_cost ?? ""),
     max_monthly_cost: String(spending?.max_monthly_cost ?? ""),
-    stop_at_limit: spending?.stop_at_limit ? "true" : "",
   };
-  const [edited, bind] = useEdits(before);
-  const form = { ...edited, stop_at_limit: edited.max_monthly_cost && edited.stop_at_limit };
+  const [form, bind] = useEdits(before);
   const keys = (Object.keys(before) as (keyof typeof before)[]).filter((key) => form[key] !== before[key]);
   const changes = keys.map((key) => `tidegate.${key}=${form[key] || "null"}`);
   const problems = [checkDollars(form.max_hourly_cost), checkDollars(form.max_monthly_cost)];
@@ -118,20 +115,9 @@ function SpendingForm({ pool, onClose }: { pool: Pool; onClose: () => void }) {
           problem={problems[1]}
           {...bind("max_monthly_cost")}
         />
-        {form.max_monthly_cost && (
-          <Field
-            label={LABELS["tidegate.stop_at_limit"]}
-            wide
-            options={[
-              ["", "Let active runs continue"],
-              ["true", "Stop and hold active runs"],
-            ]}
-            {...bind("stop_at_limit")}
-          />
-        )}
       </div>
       {form.max_monthly_cost && spent >= Number(form.max_monthly_cost) && (
-        <Notice tone="warn">The pool has spent {money(spent)} this month, so this limit takes effect at once.</Notice>
+        <Notice tone="warn">The pool has spent {money(spent)} this month, so its runs will save and wait.</Notice>
       )}
     </Confirmation>
   );
