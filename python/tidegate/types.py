@@ -660,6 +660,7 @@ class MetricSummary(TypedDict):
 
 
 class TrackedRun(TypedDict):
+    array_index: NotRequired[int | None]
     element: NotRequired[int | None]
     ended: NotRequired[Timestamp | None]
     experiment: str

@@ -47,9 +47,12 @@ pub struct TrackedRun {
     /// `true` if the run represents the job or element itself, rather than being one that its program started.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_job: bool,
-    /// The index of the job's element. Present only if the job is an array.
+    /// The number of the job's element, from 0. Present only if the job is an array.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub element: Option<u32>,
+    /// The element's `TIDEGATE_ARRAY_INDEX`, by which commands name it. Present only with `element`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub array_index: Option<u32>,
     /// The ID of the run in which this run is nested.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub parent: Option<String>,

@@ -106,7 +106,8 @@ fn select_directory(
     mut snapshot: CheckpointSave,
     directory: &str,
 ) -> ReconcileResult<(FolderTree, Vec<IgnoredPath>)> {
-    let names = directory.split('/').filter(|name| !["", "."].contains(name));
+    // A session knows its files as `~`.
+    let names = directory.split('/').skip_while(|name| *name == "~").filter(|name| !["", "."].contains(name));
     let prefix: String = names.flat_map(|name| [name, "/"]).collect();
     snapshot.entries.retain(|entry| entry.is_in_directory() && entry.path.starts_with(&prefix));
     for entry in &mut snapshot.entries {

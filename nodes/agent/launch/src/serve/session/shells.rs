@@ -51,6 +51,9 @@ const SCROLLBACK_BYTES: usize = 1 << 20;
 /// because the program that made them no longer waits. Other terminals only clear their screen.
 const REPLAY_START: &[u8] = b"\x1b[H\x1b[2J\x1b]8770;replay\x07";
 const REPLAY_END: &[u8] = b"\x1b]8770;live\x07";
+/// Ends the output of a shell that has exited by itself. Its exit code cannot say so: `exit` repeats that of the last
+/// command, which may be one that a stop of the session also gives.
+const EXITED: &[u8] = b"\x1b]8770;exited\x07";
 const SKIPPED: &[u8] = b"\r\n[tidegate: some output was skipped, because the connection is slow]\r\n";
 /// Starts the user's shell. `SHELL` may name a program that a container does not have.
 pub(super) const START_SHELL: &str = r#"exec "$(command -v "$SHELL" || command -v bash || echo sh)""#;
@@ -249,8 +252,14 @@ async fn record(mut shell: Child, mut from_shell: Receiver, output: watch::Sende
             status
         }
     };
-    let code = status.ok().and_then(|status| status.code().or(status.signal().map(|signal| 128 + signal)));
-    output.send_modify(|scrollback| scrollback.exit_code = Some(code.unwrap_or(1)));
+
+    let (code, signal) = status.map_or((None, None), |status| (status.code(), status.signal()));
+    output.send_modify(|scrollback| {
+        if code.is_some() {
+            scrollback.append(EXITED);
+        }
+        scrollback.exit_code = Some(code.or(signal.map(|signal| 128 + signal)).unwrap_or(1));
+    });
 }
 
 impl Shell {

@@ -14,6 +14,7 @@ use crate::routes::mlflow::runs::PAGE_BYTES;
 use crate::routes::parameters::{self, WorkspaceQuery};
 use actix_web::{HttpResponse, delete, get, post, web};
 use serde::Deserialize;
+use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, BTreeSet};
 use tidegate_api::{
     MetricHistories, MetricPoint, MetricSummary, MetricValue, MoveTrackedRun, Page, Timestamp, TrackedRun,
@@ -24,6 +25,7 @@ use tidegate_reconcile::trees::sweep::resolve;
 use tidegate_scheduler::Refusal;
 use tidegate_scheduler::ids::RunId;
 use tidegate_scheduler::time::WallMicros;
+use tidegate_spec::ArrayIndices;
 use tidegate_store::RunHistory;
 use tidegate_store::tracking::{
     FilterError, ItemKind, ItemValues, RUN_SCHEMA, RunScope, SearchFilter, SearchOrder, TrackedItem,
@@ -101,11 +103,13 @@ fn build_page_views(
 ) -> ApiResult<Vec<TrackedRun>> {
     let mut views = Vec::new();
     let mut bytes = 0;
+    let mut arrays = BTreeMap::new();
     for run in runs {
+        let array_index = load_array_index(history, &run, &mut arrays)?;
         let job = run.job.as_ref().and_then(|job| jobs.get(&job.run));
         for (run, values) in history.with_values(vec![run])? {
             let job_tags = history.load_silent_job_tags(&run)?;
-            let shown = view(run, &values, job, job_tags);
+            let shown = view(run, &values, job, job_tags, array_index);
             bytes += serde_json::to_vec(&shown).map_err(problem::internal)?.len();
             views.push(shown);
         }
@@ -114,6 +118,21 @@ fn build_page_views(
         }
     }
     Ok(views)
+}
+
+/// Loads the index of `run`, if it belongs to an element. `arrays` keeps the indices of the jobs that were read.
+fn load_array_index(
+    history: &RunHistory,
+    run: &TrackedItem,
+    arrays: &mut BTreeMap<RunId, ArrayIndices>,
+) -> ApiResult<Option<u32>> {
+    let Some(job) = &run.job else { return Ok(None) };
+    let Some(element) = job.element else { return Ok(None) };
+    let indices = match arrays.entry(job.run) {
+        Entry::Occupied(known) => known.into_mut(),
+        Entry::Vacant(new) => new.insert(history_view::load_indices(history, job.run)?),
+    };
+    Ok(Some(indices.index(element)))
 }
 
 async fn find_by_names(
@@ -226,6 +245,7 @@ fn view(
     values: &ItemValues,
     job: Option<&LiveRun>,
     job_tags: BTreeMap<String, String>,
+    array_index: Option<u32>,
 ) -> TrackedRun {
     let is_job = run.job.as_ref().is_some_and(|job| job.fence.is_none());
     let element = run.job.as_ref().and_then(|job| job.element);
@@ -239,6 +259,7 @@ fn view(
         name: run.name,
         experiment: run.experiment_name,
         element,
+        array_index,
         job: run.job.map(|job| job.name),
         parent: values.text(ValueKind::Tag, "mlflow.parentRunId").map(str::to_owned),
         is_job,

@@ -96,11 +96,28 @@ fn explain_waits(mut present: IndexedFork, runs: Vec<RunId>) -> Vec<WaitExplanat
     let ids = explained.iter().map(|(id, _)| *id).collect();
     let starts = forecast::forecast_starts(&present, &ids, FORECAST_STEPS);
     let explain = |(id, reasons): (RunId, Vec<Blocker>)| WaitExplanation {
-        main: forecast::choose_main_reason(&present, id, &reasons).cloned(),
+        main: choose_shown_reason(&present, id, &reasons),
         reasons,
         starts_in: starts.get(&id).copied(),
     };
     explained.into_iter().map(explain).collect()
+}
+
+/// Returns the main one of `reasons`. A pool that lacks machines because some are out of service shows that outage.
+fn choose_shown_reason(present: &IndexedFork, id: RunId, reasons: &[Blocker]) -> Option<Blocker> {
+    let main = forecast::choose_main_reason(present, id, reasons)?;
+    if !matches!(main, Blocker::Machines { .. }) {
+        return Some(main.clone());
+    }
+
+    let mut others = reasons.to_vec();
+    others.retain(|reason| !matches!(reason, Blocker::Machines { .. }));
+    match forecast::choose_main_reason(present, id, &others) {
+        Some(outage @ (Blocker::Unfit { .. } | Blocker::Silent { .. } | Blocker::NodesDrained { .. })) => {
+            Some(outage.clone())
+        }
+        _ => Some(main.clone()),
+    }
 }
 
 pub(super) async fn add_last_errors(app: &App, runs: &mut [(RunId, RunSummary)]) -> Result<(), ApiError> {
