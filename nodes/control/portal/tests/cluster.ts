@@ -69,14 +69,16 @@ export async function startCluster(...options: string[]) {
     request,
     write: (name: string, text: string) => writeFile(join(cwd, name), text),
     read: (path: string) => readFile(join(home, path), "utf8"),
-    /** Starts a program that runs until the cluster stops. */
+    /** Starts a program that runs until the cluster stops. Returns a function that stops it earlier. */
     startBeside(script: string) {
       const child = spawn("bash", ["--norc", "-c", script], { cwd, env, stdio: "ignore" });
       const ended = once(child, "exit");
-      stopsOfOthers.push(() => {
+      const stop = () => {
         child.kill("SIGINT");
         return ended;
-      });
+      };
+      stopsOfOthers.push(stop);
+      return stop;
     },
     async stop() {
       await Promise.all(stopsOfOthers.map((stop) => stop()));

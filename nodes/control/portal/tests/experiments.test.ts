@@ -207,3 +207,21 @@ test("a change of all matching runs reports a refusal that is on another page", 
     await page.getByRole("button", { name, exact: true }).click();
   await page.getByRole("alert").getByText("queued-0: not yours").waitFor();
 });
+
+test("an element has its `--array` index in tables, charts and comparisons", async () => {
+  const program = "tidegate metric score=$TIDEGATE_ARRAY_INDEX; test $TIDEGATE_ARRAY_INDEX != 2";
+  await cluster.sh(
+    `tidegate submit --name arr --experiment arrays --pool cpu --cpus 1 --array 1-3 --wait -- '${program}' || true`,
+  );
+  const page = await openSignedIn(cluster, "/experiments/arrays");
+  await page.getByRole("row", { name: /^Select arr\[2\] arr\[2\] Failed/ }).waitFor();
+  await page.getByRole("row", { name: /^Select arr\[3\] arr\[3\] Completed/ }).waitFor();
+  assert.doesNotMatch(await page.locator("main").innerText(), /arr\[0\]/);
+
+  await visit(page, "/compare?runs=arr[0],arr[1]");
+  await page
+    .getByRole("columnheader", { name: /^arr\[2\] Failed/ })
+    .getByRole("link", { name: "arr[2]" })
+    .click();
+  assert.equal(await page.getByLabel("The timeline and attempts are those of element").inputValue(), "2");
+});

@@ -206,6 +206,25 @@ test("a session comes first and can be extended, and its shell outlasts a reload
   await lab.sh("tidegate run cancel seat");
 });
 
+test("a shell that exits with the code of a lost connection ends, and leaves the other shell alone", async () => {
+  await lab.runAs("ann", "tidegate submit --name pair -p lab --cpus 1 --time 2h -- tidegate inside session");
+  await lab.waitFor("pair", "Running");
+  const page = await lab.open("ann", "/runs/pair");
+  const openShell = async (name: string) => {
+    const tab = await openTool(page, "Open a terminal");
+    await tab.getByRole("textbox").pressSequentially(`name=${name}; echo shell-$name\n`);
+    await tab.getByText(`shell-${name}`).waitFor();
+    return tab;
+  };
+  const first = await openShell("one");
+  const second = await openShell("two");
+  await first.close();
+  await second.getByRole("textbox").pressSequentially("sh -c 'exit 255'; exit\n");
+  await second.getByText("The shell has ended: exit code 255").waitFor();
+  assert.equal(await second.getByText("shell-one").count(), 0);
+  await lab.sh("tidegate run cancel pair");
+});
+
 test("a command gets the files of a home, and a session that is run again gets its own", async () => {
   const work = (name: string, options: string, script: string) =>
     lab.runAs(
@@ -214,11 +233,14 @@ test("a command gets the files of a home, and a session that is run again gets i
       until tidegate run exec ${name} -- sh -c '${script}'; do sleep 0.2; done
       tidegate run cancel ${name}; tidegate run wait ${name} || true`,
     );
-  await work("desk", "", "echo ls -A >train.sh; echo HF_TOKEN=imitated >.env; seq 200000 >large");
+  await work("desk", "", "mkdir proj; echo 1 >proj/part; echo ls -A >train.sh; echo HF_TOKEN=imitated >.env; seq 200000 >large");
   const page = await lab.open("ben", "/start?tool=command&from=desk");
   await page.getByLabel("Command", { exact: true }).fill("sh train.sh");
   await page.getByLabel("GPUs").fill("");
   await page.getByLabel("Name").fill("from-home");
+  await page.getByLabel("Directory").fill("~/proj");
+  await page.getByText("1 file, 2 B").waitFor();
+  await page.getByLabel("Directory").fill("");
   await page.getByText("Left out: .env").waitFor();
   await page.getByRole("button", { name: "Submit", exact: true }).click();
   await page.getByText("Submitted from-home").waitFor();

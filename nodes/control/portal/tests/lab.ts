@@ -34,6 +34,7 @@ export async function startLab(settings = "") {
   const query = async (args: string) => JSON.parse(await cluster.sh(`tidegate ${args} -o json`));
   const tokens: Record<string, string> = { admin: cluster.token };
   const addUser = async (name: string) => (tokens[name] = (await query(`user create ${name} --role contributor`)).token);
+  const agents = new Map<string, () => Promise<unknown>>();
   await Promise.all([
     addUser("ann"),
     addUser("ben"),
@@ -63,9 +64,10 @@ export async function startLab(settings = "") {
       await cluster.sh(`
         token=$(tidegate token create --for worker --pool lab 2>&1 | grep -o 'tdg1\\.[^ ]*' | head -1)
         PATH=${bin}:$PATH tidegate worker join "$token" --name ${name} --data ~/${name} --cpus ${gpus * 8} --memory ${gpus * 32}Gi`);
-      cluster.startBeside(`PATH=${bin}:$PATH exec tidegate worker run --data ~/${name} > ~/${name}.log 2>&1`);
+      agents.set(name, cluster.startBeside(`PATH=${bin}:$PATH exec tidegate worker run --data ~/${name} > ~/${name}.log 2>&1`));
       await until(`${name} has joined`, async () => (await cluster.sh("tidegate gpu list --state free")).includes(name));
     },
+    stopMachine: (name: string) => agents.get(name)?.(),
     async stop() {
       await cluster.sh("tidegate run cancel --all --yes || true");
       await until("all runs have ended", async () => (await query("status")).open_runs === 0).finally(cluster.stop);

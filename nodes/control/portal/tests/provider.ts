@@ -4,11 +4,11 @@ import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { startCluster } from "./cluster";
 
-/** A provider whose one VM is billed, at a dollar a second, and never boots. */
+/** A provider whose one VM is billed, at a dollar a second or a quarter of that as a spot VM, and never boots. */
 const PROVIDER = `
 cd "$(dirname "$0")"; input=$(cat)
 case $1 in
-  sizes) echo '{"sizes": [{"name": "gold", "vcpu": 2, "memory_mib": 4096, "price": 3600}]}' ;;
+  sizes) echo '{"sizes": [{"name": "gold", "vcpu": 2, "memory_mib": 4096, "price": 3600, "low_priority_price": 900}]}' ;;
   create) echo "$input" | python3 -c 'import json, sys; vm = json.load(sys.stdin)
 print(json.dumps({"id": "vm", "state": "running", "owner": vm["owner"], "node": vm["node"]}))' > new; mv new vm; echo '{"id": "vm"}' ;;
   list) echo "{\\"vms\\": [$(cat vm 2>/dev/null)]}" ;;

@@ -28,7 +28,7 @@ import {
 } from "../parts";
 import { Charts } from "./experiment/Charts";
 import { byImportance, entry, KIND_TITLES, STATISTICS, splitList } from "./experiment/keys";
-import { findRuns, runLink, runPaint, runTimes, type TrackedRun, TrackedState, toChartedRuns } from "./experiment/runs";
+import { findRuns, runLink, runName, runPaint, runTimes, type TrackedRun, TrackedState, toChartedRuns } from "./experiment/runs";
 import { flatten, isVariable, MAX_COMPARED, RunState, revealJob, secondsBetween } from "./run/cells";
 import { findBestTrial } from "./run/run-files";
 
@@ -188,7 +188,7 @@ function SideHeading({ side: { name, tracked, job, isBestTrial }, isBaseline }: 
       <div class="stack">
         <strong>
           <Swatch paint={tracked && runPaint(tracked)} />
-          {tracked ? <a href={runLink(tracked)}>{escapeInvisible(tracked.name || name)}</a> : escapeInvisible(name)}
+          {tracked ? <a href={runLink(tracked)}>{escapeInvisible(runName(tracked) || name)}</a> : escapeInvisible(name)}
         </strong>
         {job && tracked?.name.split("[")[0] !== job.name && <span>{escapeInvisible(job.name)}</span>}
         {isBestTrial && <span>Best trial of {escapeInvisible(name)}</span>}

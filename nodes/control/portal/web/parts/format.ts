@@ -56,6 +56,9 @@ export function money(dollars: number): string {
   return dollars > 0 && dollars < 0.005 ? "< $0.01" : dollars.toLocaleString("en-US", { style: "currency", currency: "USD" });
 }
 
+/** A price for an hour. Small ones keep four decimals, as in the command line, since spot prices differ only there. */
+export const hourly = (dollars: number) => (dollars > 0 && dollars < 1 ? `$${dollars.toFixed(4)}` : money(dollars));
+
 /** Shows control and direction characters as their codes, so that a text cannot pose as another. */
 export function escapeInvisible(text: string): string {
   const code = (char: string) => `‹U+${char.charCodeAt(0).toString(16).toUpperCase().padStart(4, "0")}›`;

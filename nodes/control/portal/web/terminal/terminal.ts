@@ -5,10 +5,10 @@ import { type IDisposable, Terminal } from "@xterm/xterm";
 import { findTrouble, showBanner, sleep } from "./status";
 
 const CHUNK_BYTES = 32 << 10;
-/** The exit codes after SIGKILL, SIGTERM and the loss of the session. They mean a stop of the run, not the user's `exit`. */
+/** The exit codes after SIGKILL, SIGTERM and the loss of the session. They mean a stop of the run, unless the shell has exited. */
 const STOP_CODES = [137, 143, 255];
-/** The control sequence with which the session marks the output that it shows again. */
-const REPLAY_SEQUENCE = 8770;
+/** The control sequence with which the session marks the output that it shows again, and a shell's own exit. */
+const PHASE_SEQUENCE = 8770;
 /** The time after which a connection that acknowledges no input counts as lost. A dead server closes nothing. */
 const INPUT_TIMEOUT_MS = 20_000;
 const MAX_RETRY_MS = 15_000;
@@ -26,9 +26,10 @@ fit.fit();
 terminal.focus();
 addEventListener("resize", () => fit.fit());
 
-let isReplaying = false;
-terminal.parser.registerOscHandler(REPLAY_SEQUENCE, (phase) => {
-  isReplaying = phase === "replay";
+/** `replay`, `live` or `exited`. */
+let phase = "live";
+terminal.parser.registerOscHandler(PHASE_SEQUENCE, (next) => {
+  phase = next;
   return true;
 });
 
@@ -45,7 +46,7 @@ function queueInput(bytes: Uint8Array<ArrayBuffer>) {
 
 terminal.onData((text) => {
   // The terminal answers the queries in replayed output, and the shell would take those answers for typing.
-  if (!(isReplaying && text.startsWith("\x1b"))) queueInput(new TextEncoder().encode(text));
+  if (!(phase === "replay" && text.startsWith("\x1b"))) queueInput(new TextEncoder().encode(text));
 });
 terminal.onBinary((text) => queueInput(Uint8Array.from(text, (char) => char.charCodeAt(0))));
 
@@ -79,7 +80,7 @@ function connect(command: string[]): Promise<Ending> {
     credit += started?.input_window ?? taken?.bytes ?? 0;
     if (started) {
       ending.wasStarted = true;
-      isReplaying = false;
+      phase = "live";
       showBanner();
       // Reset the screen, because the session sends its content again.
       terminal.write("\x1bc");
@@ -98,7 +99,8 @@ function connect(command: string[]): Promise<Ending> {
       credit = 0;
       socket.onmessage = null;
       socket.close();
-      resolve(ending);
+      // The terminal reads its output later, and the mark of an exit is at the end of that.
+      terminal.write("", () => resolve({ ...ending, hasExited: ending.hasExited || phase === "exited" }));
     };
   });
 }

@@ -1,4 +1,4 @@
-// The cost page, which shows the total spend and how much of it was wasted.
+// The cost page, which shows the total spend, how much of it was wasted, and what was saved.
 import {
   Card,
   Chart,
@@ -21,13 +21,13 @@ import {
   reportFailure,
   type Schema,
   Show,
-  Stat,
   save,
   Table,
   type Tone,
   useGet,
   workspace,
 } from "../../parts";
+import { SAVINGS, Totals, WithoutWork } from "./CostSummary";
 import { SpendingLimits } from "./Spending";
 import { capitalize, PoolLink } from "./shared";
 
@@ -43,6 +43,7 @@ const PARTS: ["work" | "lost" | "boot" | "idle", string, Tone][] = [
 const PERIODS = { "": "This month", "last-month": "Last month", week: "This week", "last-week": "Last week", "30d": "30 days" };
 // A VM costs money while nothing changes in the cluster.
 const FRESH = { live: 5, every: 30 };
+const MORE_CSV_KEYS = ["without_work", "failed_boots", "unstarted_gangs", "spot_saving", "merge_saving"] as const;
 const GROUPS = ["team", "user", "provider", "experiment", "run"];
 
 const formatDay = (time: number) => new Date(time).toISOString().slice(0, 10);
@@ -90,22 +91,8 @@ export function Cost() {
                   configuration.
                 </Notice>
               )}
-              <div class="stats">
-                <Stat
-                  label="Total"
-                  value={money(total.total)}
-                  note={`${figure(Math.ceil(total.vm_seconds / 36) / 100)} VM-hours`}
-                />
-                {PARTS.map(([key, title]) => (
-                  <Stat
-                    key={key}
-                    label={title}
-                    value={money(total[key])}
-                    note={`${Math.round((100 * total[key]) / (total.total || 1))} %`}
-                    href={key === "lost" ? link("/interruptions") : undefined}
-                  />
-                ))}
-              </div>
+              <Totals cost={total} />
+              <WithoutWork cost={total} />
               <Card title="By day">
                 <Daily rows={items} first={first} last={last} />
               </Card>
@@ -133,7 +120,7 @@ function Daily({ rows, first, last }: { rows: Report["items"]; first: number; la
 function saveCsv(by: string, { items, period }: Report) {
   // Escape names that start like a formula, which a spreadsheet would execute.
   const text = (name: string) => `"${name.replace(/^[=+\-@\t\r]/, "'$&").replaceAll('"', '""')}"`;
-  const keys = ["total", ...PARTS.map(([key]) => key), "vm_seconds"] as const;
+  const keys = ["total", ...PARTS.map(([key]) => key), "vm_seconds", ...MORE_CSV_KEYS] as const;
   const rows = items.map((row) => [text(row.workspace ?? ""), text(row.name), ...keys.map((key) => row.cost[key])]);
   const lines = [["workspace", by, ...keys], ...rows].map((row) => `${row.join(",")}\r\n`);
   const url = URL.createObjectURL(new Blob(lines, { type: "text/csv" }));
@@ -209,6 +196,12 @@ function Breakdown({ workspace, period, pools }: { workspace?: string; period: s
                   cell: (row: Report["items"][number]) => money(row.cost[key]),
                 })),
                 { title: "Total", kind: "number", cell: (row) => <b>{money(row.cost.total)}</b> },
+                ...SAVINGS.filter(([key]) => items.some(({ cost }) => cost[key])).map(([key, title]) => ({
+                  title,
+                  kind: "number" as const,
+                  minor: true,
+                  cell: (row: Report["items"][number]) => money(row.cost[key] ?? 0),
+                })),
               ]}
             />
             {omitted > 0 && <p class="muted">The CSV file also has {plural(Math.min(omitted, 9900), "cheaper row")}.</p>}

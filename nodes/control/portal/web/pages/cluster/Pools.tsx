@@ -8,6 +8,7 @@ import {
   duration,
   Empty,
   Facts,
+  hourly,
   link,
   Meter,
   money,
@@ -261,7 +262,7 @@ function Settings({ pool }: { pool: Pool }) {
           ["Defragments", keys.defragment && "by moving runs that have a checkpoint"],
           ["GPU isolation", keys.isolate_gpus && "a run can open only its own"],
           ["GPU variable", keys.gpu_variable],
-          ["Price of a node", limit(rental?.hourly_price, "an hour")],
+          ["Price of a node", rental?.hourly_price != null && `${hourly(rental.hourly_price)} an hour`],
           ["Hourly limit", limit(rental?.spending.max_hourly_cost, "an hour")],
           ["Monthly limit", limit(rental?.spending.max_monthly_cost, "a month")],
         ]}

@@ -1,7 +1,8 @@
-// The spending limits of the pools that rent VMs, and the form that changes them.
+// The spending limits of accounts and of the pools that rent VMs, and the form that changes those of a pool.
 import {
   ActionButton,
   Card,
+  type Column,
   Confirmation,
   command,
   Field,
@@ -10,15 +11,18 @@ import {
   may,
   money,
   Notice,
+  type Paged,
   route,
   type Schema,
   send,
   Table,
   useEdits,
+  useGet,
   workspaceColumn,
 } from "../../parts";
 import { PoolLink } from "./shared";
 
+type Account = Schema<"ProviderView">;
 type Pool = Schema<"PoolView">;
 
 const LABELS = {
@@ -29,35 +33,54 @@ const LABELS = {
 const formatSpending = (spent = 0, limit?: number | null) =>
   `${money(spent)}${limit == null ? ", no limit" : ` of ${money(limit)}`}`;
 
+const spendingColumns = <Row,>(of: (row: Row) => Schema<"SpendingView"> | undefined): Column<Row>[] => [
+  { title: "Per hour, now", minor: true, cell: (row) => formatSpending(of(row)?.hourly_cost, of(row)?.max_hourly_cost) },
+  { title: "This month", kind: "text", cell: (row) => formatSpending(of(row)?.monthly_cost, of(row)?.max_monthly_cost) },
+];
+
 export function SpendingLimits({ pools }: { pools: Pool[] }) {
   const rented = pools.filter(({ rental }) => rental);
-  if (rented.length === 0) return null;
+  const accounts =
+    useGet<Paged<Account>>(may("reader", "") ? "/providers" : undefined, {}, { live: 5, every: 30 }).data?.items ?? [];
+  if (rented.length === 0 && accounts.length === 0) return null;
   return (
     <Card title="Spending limits">
-      <Table
-        label="Spending limits"
-        rows={rented}
-        rowKey={keyInWorkspace}
-        columns={[
-          { title: "Pool", kind: "name", cell: (pool) => <PoolLink {...pool} /> },
-          workspaceColumn(rented),
-          {
-            title: "Per hour, now",
-            minor: true,
-            cell: ({ rental }) => formatSpending(rental?.spending.hourly_cost, rental?.spending.max_hourly_cost),
-          },
-          {
-            title: "This month",
-            kind: "text",
-            cell: ({ rental }) => formatSpending(rental?.spending.monthly_cost, rental?.spending.max_monthly_cost),
-          },
-          rented.some((pool) => may("operator", pool.workspace)) && {
-            title: "Actions",
-            cell: (pool) => <SetSpendingLimits label="Edit" pool={pool} />,
-          },
-        ]}
-      />
-      <small>The limits of a whole provider are in the server's configuration file.</small>
+      {accounts
+        .filter(({ lacks_limit }) => lacks_limit)
+        .map(({ name }) => (
+          <Notice key={name} tone="warn">
+            The account {name} states no spending limit. In the server's configuration file, set <code>max_monthly_cost</code> to
+            an amount, or to <code>"none"</code>.
+          </Notice>
+        ))}
+      {accounts.length > 0 && (
+        <Table
+          label="Spending limits of accounts"
+          rows={accounts}
+          rowKey={({ name }) => name}
+          columns={[
+            { title: "Account", kind: "name", cell: ({ name }) => name },
+            ...spendingColumns<Account>(({ spending }) => spending),
+          ]}
+        />
+      )}
+      {rented.length > 0 && (
+        <Table
+          label="Spending limits of pools"
+          rows={rented}
+          rowKey={keyInWorkspace}
+          columns={[
+            { title: "Pool", kind: "name", cell: (pool) => <PoolLink {...pool} /> },
+            workspaceColumn(rented),
+            ...spendingColumns<Pool>(({ rental }) => rental?.spending),
+            rented.some((pool) => may("operator", pool.workspace)) && {
+              title: "Actions",
+              cell: (pool) => <SetSpendingLimits label="Edit" pool={pool} />,
+            },
+          ]}
+        />
+      )}
+      <small>An account's limits bind all its pools and serverless runs, and are set in the server's configuration file.</small>
     </Card>
   );
 }
@@ -116,6 +139,15 @@ function SpendingForm({ pool, onClose }: { pool: Pool; onClose: () => void }) {
           {...bind("max_monthly_cost")}
         />
       </div>
+      <p class="muted">
+        Above the hourly limit, no VM is added. At the monthly limit, runs save and wait until the month ends or you raise it.
+      </p>
+      {pool.name.startsWith("serverless-") && (
+        <Notice tone="warn">
+          Serverless runs may go on in other pools, so only the account's limits bind them. Once saved, this pool no longer
+          follows the account's <code>serverless</code> settings.
+        </Notice>
+      )}
       {form.max_monthly_cost && spent >= Number(form.max_monthly_cost) && (
         <Notice tone="warn">The pool has spent {money(spent)} this month, so its runs will save and wait.</Notice>
       )}

@@ -51,6 +51,7 @@ import {
   MAX_CHARTED,
   quotedPattern,
   runLink,
+  runName,
   runReference,
   runState,
   runTimes,
@@ -270,7 +271,7 @@ function RunsTable({ runs, isGrouped, columns, charted, experiment }: TableProps
       rows={rows}
       rowKey={runReference}
       sorted="-start_time"
-      selection={{ keys: new Set(selection()), set: select, name: (run) => run.name }}
+      selection={{ keys: new Set(selection()), set: select, name: runName }}
       columns={[
         { title: "Run", kind: "name", sort: "name", cell: name },
         ...columns.map(valueColumn),

@@ -24,7 +24,7 @@ export function TrackedState({ run }: { run: TrackedRun }) {
   return <StateBadge state={runState(run)} held={run.held} stopped_early={run.stopped_early} />;
 }
 
-/** What addresses, the API and commands call a run: its job, or else its id. */
+/** What addresses and the API call a run: its job, or else its id. */
 export function runReference({ id, job, is_job, element }: TrackedRun): string {
   if (!is_job || !job) return id;
   return element == null ? job : `${job}[${element}]`;
@@ -61,10 +61,17 @@ export function runPaint({ id, is_job, element }: TrackedRun): number {
   return (number + (element ?? 0)) % SERIES_COLOURS;
 }
 
+/** The server names an element by its number, but people know it by its `--array` index. */
+const withIndex = (text: string, { element, array_index }: TrackedRun) =>
+  array_index == null ? text : text.replace(new RegExp(`\\[${element}\\]$`), `[${array_index}]`);
+
+export const runName = (run: TrackedRun) => (run.is_job ? withIndex(run.name, run) : run.name);
+
 /** A job that has a display name, or whose program has renamed its run, also shows the name that commands take. */
 export function runTitle(run: TrackedRun): string {
-  if (!run.name) return runReference(run);
-  return run.is_job && run.name !== runReference(run) ? `${run.name} (${runReference(run)})` : run.name;
+  const [name, reference] = [runName(run), withIndex(runReference(run), run)];
+  if (!name) return reference;
+  return run.is_job && name !== reference ? `${name} (${reference})` : name;
 }
 
 /** Each run comes once. A name that MLflow runs share is followed by the start of the id. */

@@ -12,7 +12,6 @@ import {
   linkWithParams,
   Meter,
   ModelLink,
-  money,
   Notice,
   nameTimeLimit,
   type Paged,
@@ -37,6 +36,7 @@ import { Goodput } from "./Goodput";
 import { LastLines } from "./LastLines";
 import { collectTags, EditTags, Keep } from "./Manage";
 import { useModelLinks, useResultRuns } from "./Register";
+import { Rental } from "./Rental";
 import { Saves } from "./Saves";
 import { Stall } from "./Stall";
 import { Steps } from "./Steps";
@@ -78,7 +78,10 @@ export function Overview({ run }: Props) {
           {run.attempts.length > 0 && <Attempts run={run} />}
           <Events run={run} />
         </div>
-        <About run={run} />
+        <div class="stack wide">
+          <Rental run={run} />
+          <About run={run} />
+        </div>
       </div>
     </>
   );
@@ -198,7 +201,7 @@ function withModelLinks(result: string) {
 const expiry = (time?: string | null) => time && (time.startsWith("9999") ? "Never" : <Time at={time} />);
 
 function About({ run }: Props) {
-  const { need, cost } = run;
+  const { need } = run;
   const job = flatten(run.job);
   const results = useResultRuns(run).data ?? [];
   const [tracked] = results;
@@ -272,11 +275,6 @@ function About({ run }: Props) {
           [
             hasEnded(run.state) ? "Duration" : "Started",
             hasEnded(run.state) ? formatRunDuration(run) : run.started_at && <Time at={run.started_at} />,
-          ],
-          [
-            "Cost",
-            cost &&
-              `${money(cost.total)}${run.count > 1 ? " for all elements" : ""}${cost.lost ? `, of which ${money(cost.lost)} lost` : ""}`,
           ],
           [
             "Interrupted",

@@ -19,6 +19,7 @@ import {
   Time,
   useLoad,
 } from "../../parts";
+import { SetExpectedTime } from "./ExpectedTime";
 import { combineRemedies, findRemedy, type Remedy, type Run } from "./remedies";
 
 export function Why({ run }: { run: Schema<"RunDetails"> }) {
@@ -57,7 +58,7 @@ export function Why({ run }: { run: Schema<"RunDetails"> }) {
   );
 }
 
-/** The fields of a reason that the page shows beside its sentence. Times are in microseconds since 1970. */
+/** The fields of a reason that the page shows beside its sentence. Dates are in microseconds since 1970. */
 type ReasonDetails = {
   reason?: string;
   pool?: string;
@@ -66,6 +67,7 @@ type ReasonDetails = {
   leaving?: string[];
   others?: number;
   begin?: number;
+  until_ms?: number | null;
   period?: { from: number; until: number };
 };
 
@@ -148,6 +150,9 @@ export function Advice({ advice, run, done }: { advice: Schema<"AdviceView">; ru
                     {details.begin && <span class="muted">{LOCAL_TIME.format(details.begin / 1000)}</span>}
                   </span>
                   {run && applyButton(findRemedy(reason, run))}
+                  {run && details.reason === "kept" && !!details.until_ms && (
+                    <SetExpectedTime run={run} gap={details.until_ms / 1000} done={done} />
+                  )}
                 </div>
                 <Runs before="Runs:" names={runs ?? (details.run && details.run !== run?.name ? [details.run] : [])} />
               </li>
