@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Takes a model from data to endpoint on a local cluster, and then shares simulated GPUs between two teams. Run
+# Takes a model from data to endpoint on a local cluster, returns a run to spot, and shares simulated GPUs between two teams. Run
 # `make demo`, or `demo/run.sh path/to/tidegate`. Everything happens in a temporary folder, which is removed at the end.
 # With KEEP=1 the server stays up until Ctrl-C.
 set -euo pipefail
@@ -137,6 +137,22 @@ typed "tidegate plan --from-cluster 1h --details '$question'"
 answer=$("$tidegate" plan --from-cluster 1h --details "$question") || fail "the planner has no answer"
 awk '!NF { gaps++ } gaps < 2 || /^back-test/ { print "    " $0 }' <<<"$answer"
 check "today's two nodes stand beside the answer, with their cost" grep -qE ' 2 x .*\(today\) +[$][0.]*[1-9]' <<<"$answer"
+
+heading "7. A serverless run leaves spot VMs while there are none, and returns at a save"
+show submit demo/spot.yml --name thrifty
+is_on() { within 60 holds "x['vm']['tier'] == '$1' and 'checkpointed_at' in x" run show thrifty; }
+price() { value 'x["vm"]["hourly_part"]' run show thrifty; }
+check "it trains on a spot VM" is_on low_priority
+show quota set standardDSv5Family 0 --tier low_priority
+check "without spot VMs, it goes on on a dedicated one" is_on dedicated
+dear=$(price)
+show quota set standardDSv5Family none --tier low_priority
+check "it is back on a spot VM" is_on low_priority
+typed "tidegate show thrifty"
+"$tidegate" show thrifty | grep -E '^(VM|price) |returns to' | indent
+saving=$(awk "BEGIN { print int(100 - 100 * $(price) / $dear) }")
+check "the return saves $saving% of \$$dear an hour" test "$saving" -gt 0
+show cancel thrifty
 
 # shellcheck source=demo/lab/scene.sh
 source demo/lab/scene.sh

@@ -20,7 +20,7 @@ are_gpus_held_by() {
 
 has_resumed_at() { "$tidegate" run logs train | grep "starting at step $1 "; }
 
-heading "7. A lab is set up from one file, and a Slurm script joins the queue"
+heading "8. A lab is set up from one file, and a Slurm script joins the queue"
 say "Scripts stand in for nvidia-smi and for the mail server. The worker, the runs and the scheduling are real."
 show apply policy.yml
 typed "tidegate worker join TOKEN --name gpu1 && tidegate worker run &"
@@ -42,7 +42,7 @@ job=$(sed -n 's/^Submitted batch job //p' <<<"$output")
 show_as ben squeue --partition lab
 check "Ben's job needs two, so it waits" grep -qE "$job .* PD " <<<"$output"
 
-heading "8. Each team is guaranteed two GPUs. Ann's run gives way, and she learns why"
+heading "9. Each team is guaranteed two GPUs. Ann's run gives way, and she learns why"
 check "Ann's run has saved a checkpoint" within 60 holds 'bool(x["items"])' run saves train
 show apply guarantees.yml --dry-run
 check "the preview names the run that would be stopped" grep -qzE 'would be stopped.*train' <<<"$output"

@@ -6,4 +6,5 @@ mod evictions;
 mod gangs;
 mod gpu_plans;
 mod planner;
+mod prices;
 mod purchase_plans;

@@ -5,6 +5,7 @@ use crate::output::note;
 use std::collections::BTreeSet;
 use tidegate_api::{PoolView, QuotaPut, QuotaView, RunSummary, WorkspaceView};
 use tidegate_client::Client;
+use tidegate_types::ids::SERVERLESS;
 use tidegate_types::machine::MACHINES_REGION;
 
 /// The workspaces, pools and quotas that exist.
@@ -124,8 +125,11 @@ impl ClusterNames {
         of_vms.find(|quota| is_teams(quota.workspace.as_deref(), &quota.team))?;
         let pools = self.pools.iter().filter(|pool| is_teams(Some(&pool.workspace), &pool.team));
         let pools: Vec<&str> = pools.map(|pool| pool.name.as_str()).collect();
-        let advice = match pools.first() {
-            _ if pools.contains(&&*run.pool) => return None,
+        // A serverless run gets a pool of its team, which may be newer than this list.
+        let is_serverless_for_team =
+            run.pool.starts_with(SERVERLESS) && run.pool.contains(&format!("-team-{team}"));
+        let advice = match pools.iter().find(|pool| !pool.starts_with(SERVERLESS)) {
+            _ if is_serverless_for_team || pools.contains(&&*run.pool) => return None,
             Some(pool) => format!("submit with `--pool {pool}`"),
             None => format!("give the team a pool, with `tidegate: {{team: {team}}}` in the pool's file"),
         };
