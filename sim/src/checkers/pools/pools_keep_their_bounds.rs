@@ -198,6 +198,7 @@ fn is_wanted_elsewhere(state: &State, pool: &Pool) -> bool {
 /// cluster.
 fn judge(commands: &[Command], state: &State, context: &PassContext<'_>, wall: WallMicros) -> Vec<String> {
     let now = context.now;
+    let is_over_quota = |node: NodeId| over_quota(state, Now { time: now, wall }).contains(&node);
     let mut broken = Vec::new();
     let decided = collect_decisions(commands, state);
     let mut all_starts: BTreeMap<WorkspaceId, u64> = BTreeMap::new();
@@ -215,11 +216,8 @@ fn judge(commands: &[Command], state: &State, context: &PassContext<'_>, wall: W
         // before or after this pool was planned.
         let limit = NaiveRunningLimit::of(state, pool.workspace, context);
         let is_exact = limit.is_exact;
-        let limit = relevant
-            .iter()
-            .map(|(id, run)| if is_exact { limit.for_run(state, *id, run) } else { limit.all })
-            .max()
-            .map_or(0, u64::from);
+        let find_limit = |id, run| if is_exact { limit.for_run(state, id, run) } else { limit.all };
+        let limit = relevant.iter().map(|(id, run)| find_limit(*id, *run)).max().map_or(0, u64::from);
         let (gangs, singles): (Vec<_>, Vec<_>) =
             relevant.into_iter().partition(|(_, run)| runs::is_gang(run));
         let count =
@@ -235,9 +233,7 @@ fn judge(commands: &[Command], state: &State, context: &PassContext<'_>, wall: W
             PoolAtRelease { pool, serving, min_nodes: min, left: if holds { 0 } else { left }, now };
         for (node, reason) in releases {
             let Some(entry) = state.node(node) else { continue };
-            let is_shed = reason == ReleaseReason::PoolShrunk
-                && entry.is_idle()
-                && over_quota(state, Now { time: now, wall }).contains(&node);
+            let is_shed = reason == ReleaseReason::PoolShrunk && entry.is_idle() && is_over_quota(node);
             // A gang that the provider supplies only in part gives its nodes back at once.
             let is_given_back = matches!(reason, ReleaseReason::Incomplete { run } if state.claim(run).is_some_and(|claim| claim.is_refused))
                 && (entry.is_idle() || entry.is_coming())
