@@ -1,6 +1,7 @@
 //! Parses dates such as `2027-03-31`, and dates with a time. A time without an offset is in UTC.
 
 use jiff::SignedDuration;
+use jiff::civil::Date;
 use jiff::fmt::temporal::Pieces;
 
 use super::local_time::EPOCH;
@@ -19,8 +20,15 @@ pub(crate) struct IsoTime {
 
 impl IsoTime {
     pub(crate) fn parse(text: &str) -> Option<IsoTime> {
+        // jiff reads only calendar dates, and a stored schedule may have a day of a week or of the year.
+        let (day, rest) = text.split_at(text.find(['T', ' ']).unwrap_or(text.len()));
+        let forms = [("%G-W%V-%u", 10), ("%GW%V%u", 8), ("%Y-%j", 8), ("%Y%j", 7)];
+        let mut forms = forms.into_iter().filter(|(_, length)| day.len() == *length);
+        let date = forms.find_map(|(form, _)| Date::strptime(form, day).ok());
+        let text = date.map_or_else(|| text.to_owned(), |date| format!("{date}{rest}"));
+
         // Refuse a zone in brackets, which would otherwise be ignored.
-        let pieces = Pieces::parse(text).ok().filter(|pieces| pieces.time_zone_annotation().is_none())?;
+        let pieces = Pieces::parse(&text).ok().filter(|pieces| pieces.time_zone_annotation().is_none())?;
         Some(IsoTime {
             local: pieces.date().to_datetime(pieces.time().unwrap_or_default()).duration_since(EPOCH),
             has_clock: pieces.time().is_some(),
@@ -63,6 +71,9 @@ mod tests {
         assert_eq!(parse_moment("1970-01-01T00:00:01.5+00:00"), Some(1_500_000));
         assert_eq!(parse_moment("1970-01-01T02:00:00+01:00"), Some(3_600_000_000));
         assert_eq!(parse_moment("9999-12-31T23:59:59Z"), Some(253_402_300_799_000_000));
+        for same in ["2027-W13-3T18:00Z", "2027W133T18:00Z", "2027-090T18:00Z", "2027090T18:00Z"] {
+            assert_eq!(parse_moment(same), parse_moment("2027-03-31T18:00:00Z"), "{same}");
+        }
         for wrong in [
             "",
             "tomorrow",
