@@ -3,6 +3,8 @@
 //! The runs of a VM save at different times, so each leaves at its own save. Nothing is stored in between: once the first
 //! has left, emptying the VM pays all the more.
 
+mod spare_room;
+
 use super::{BusyPools, SavingUnit, find_save_interval, is_movable};
 use crate::command::{Place, PlanCommand, Relocation, RelocationPurpose};
 use crate::gpus::Devices;
@@ -20,16 +22,21 @@ use crate::state::nodes::Node;
 use crate::state::pools::Pool;
 use crate::state::runs::{Attempt, Run};
 use crate::time::Millis;
+use spare_room::SpareRoom;
 use std::cmp::Reverse;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::rc::Rc;
 
 /// The maximum number of saves at which one pass looks for a merge.
 const SAVES_PER_PASS: usize = 16;
 /// The maximum number of other VMs that are tried as partners for one larger VM.
 const PARTNERS: usize = 64;
-/// The time within which the runs of a merge arrive on a new VM, and for which a merged run stays where it is.
+/// The time within which the runs of a merge arrive on a new VM.
 const MERGE_TIME: Millis = Millis::seconds(3600);
+/// The time for which a merged run stays where it is.
+const MIN_STAY: Millis = Millis::seconds(1800);
+/// Run times are heavy-tailed, so an attempt is expected to go on for this many times its age.
+const AGES_LEFT: u64 = 4;
 
 /// An attempt that could leave its VM.
 #[derive(Clone, Copy)]
@@ -44,11 +51,15 @@ struct EmptiableVm<'a> {
     id: NodeId,
     pool: &'a Pool,
     price: u64,
-    /// The attempts, the largest first.
+    /// How full it is, by [`measure_use`].
+    used: u64,
+    /// The attempts of runs that have saved, the largest first.
     tenants: Vec<Tenant<'a>>,
+    /// Whether there are others. Most runs end before their first save, so these need no room elsewhere.
+    has_newcomers: bool,
     /// The time for which the VM would probably be needed otherwise.
     lifetime: Millis,
-    /// The time until the last attempt has saved.
+    /// The time until the last attempt has saved or ended.
     emptying_time: Millis,
 }
 
@@ -76,7 +87,7 @@ impl<'a> Merges<'a> {
         let Some(vm) = self.inspect(attempt.node, Some(fence), plan) else { return false };
         self.saves_left -= 1;
 
-        let (spare, rest) = self.fill_spare_room(&vm, busy, plan);
+        let SpareRoom { places: spare, rest } = self.fill_spare_room(&vm, busy, plan);
         let replacement = if rest.is_empty() { None } else { self.find_replacement(&vm, &rest, busy, plan) };
         let (hourly_saving, new_vm) = match replacement {
             Some((saving, offer, takes_all)) => {
@@ -135,37 +146,44 @@ impl<'a> Merges<'a> {
             id,
             pool,
             price,
+            used: measure_use(pool.capacity(), &free_capacity(&node.free, node.gpus)),
             tenants: Vec::new(),
+            has_newcomers: false,
             lifetime: Millis(0),
             emptying_time: Millis(0),
         };
         for (fence, attempt) in state.attempts_on(id).filter(|(_, attempt)| attempt.stopping.is_none()) {
             let run =
                 state.run(attempt.slot.run).filter(|run| run.gang().is_none() && attempt.loan.is_none())?;
-            let age = now.since(attempt.placed);
-            let was_merged =
-                run.terms.as_ref().is_some_and(|extras| extras.merged.contains_key(&attempt.slot.element));
-            if !is_movable(state, attempt.slot.run, run) || (was_merged && age < MERGE_TIME) {
+            if !is_movable(state, attempt.slot.run, run) {
                 return None;
             }
+            let age = now.since(attempt.placed);
+            let Some(interval) = find_save_interval(run) else {
+                (vm.has_newcomers, vm.emptying_time) = (true, vm.emptying_time.max(age));
+                continue;
+            };
 
             // A run that has stopped saving would hold the VM for an unknown time.
-            let interval = find_save_interval(run)?;
-            let next_save = attempt.find_last_save()?.after(interval);
-            if now > next_save.after(interval) {
+            let next_save = attempt.find_last_save().unwrap_or(attempt.placed).after(interval);
+            let was_merged =
+                run.terms.as_ref().is_some_and(|extras| extras.merged.contains_key(&attempt.slot.element));
+            let stay = if was_merged { MIN_STAY.since(age) } else { Millis(0) };
+            if now > next_save.after(interval) || (Some(fence) == saved && stay > Millis(0)) {
                 return None;
             }
             if Some(fence) != saved {
-                vm.emptying_time = vm.emptying_time.max(next_save.since(now));
+                vm.emptying_time = vm.emptying_time.max(next_save.since(now)).max(stay);
             }
 
-            // Run times are heavy-tailed, so a run that has lasted for some time is likely to last as long again.
-            vm.lifetime = vm.lifetime.max(age.min(attempt.stated_end().since(now)));
+            let expected = Millis(age.0.saturating_mul(AGES_LEFT));
+            vm.lifetime = vm.lifetime.max(expected.min(attempt.stated_end().since(now)));
             vm.tenants.push(Tenant { fence, attempt, run });
         }
 
-        vm.tenants.sort_by_key(|tenant| Reverse(tenant.attempt.resources.dominant_part(pool.capacity())));
-        (!vm.tenants.is_empty()).then_some(vm)
+        let measure = |needs: &Resources| (needs.gpu_milli > 0, needs.dominant_part(pool.capacity()));
+        vm.tenants.sort_by_key(|tenant| Reverse(measure(&tenant.attempt.resources)));
+        Some(vm)
     }
 
     /// Returns whether a merge may empty or fill `node`.
@@ -173,70 +191,6 @@ impl<'a> Merges<'a> {
         let is_taken =
             plan.spared.contains(&id) || plan.over_quota.contains(&id) || self.changed.contains(&id);
         node.is_ready() && !is_taken && !self.input.silent.contains(&id)
-    }
-
-    /// Lists the pools on whose VMs `tenant` may continue: that of its `vm`, and its other offers of the same tier.
-    fn list_pools(&self, vm: &EmptiableVm<'a>, tenant: Tenant<'_>) -> Vec<(PoolId, &'a Pool)> {
-        let state = self.input.state;
-        let id = tenant.attempt.slot.run;
-        let mut pools = state.list_offer_pools(id);
-        if pools.is_empty() {
-            pools.push((tenant.run.pool, vm.pool));
-        }
-        pools.retain(|&(to, pool)| {
-            pool.settings.tier == vm.pool.settings.tier
-                && check_pool(state, id, &tenant.run.demand(), (to, pool)).is_ok()
-        });
-        pools
-    }
-
-    /// Places the tenants of `vm` on the fullest VMs that stay anyway. Returns the places, and the tenants that are left.
-    fn fill_spare_room(
-        &self,
-        vm: &EmptiableVm<'a>,
-        busy: &BusyPools,
-        plan: &Plan,
-    ) -> (BTreeMap<Fence, (PoolId, Place)>, Vec<Tenant<'a>>) {
-        let state = self.input.state;
-        let mut filled: BTreeMap<NodeId, FreeCapacity> = BTreeMap::new();
-        let (mut places, mut rest) = (BTreeMap::new(), Vec::new());
-
-        for &tenant in &vm.tenants {
-            let mut options = Vec::new();
-            for (to, pool) in
-                self.list_pools(vm, tenant).into_iter().filter(|(to, _)| !busy.contains(self.index, *to))
-            {
-                let hosts =
-                    self.index.pool_nodes(to).map(|nodes| nodes.hosts(&tenant.run.need)).unwrap_or_default();
-                for (id, node) in hosts.into_iter().filter_map(|(id, _)| Some((id, state.node(id)?))) {
-                    let stays = state.attempts_on(id).any(|(_, attempt)| attempt.stopping.is_none());
-                    let free =
-                        filled.get(&id).copied().unwrap_or_else(|| free_capacity(&node.free, node.gpus));
-                    if id != vm.id
-                        && stays
-                        && self.is_usable(id, node, plan)
-                        && let Some((devices, left)) = place_on(&free, &tenant.run.need)
-                        && self.is_within_price(tenant.attempt.slot.run, tenant.run, pool, &left)
-                    {
-                        options.push((
-                            measure_use(pool.capacity(), &left),
-                            to,
-                            Place { node: id, devices },
-                            left,
-                        ));
-                    }
-                }
-            }
-
-            match options.into_iter().max_by_key(|(used, ..)| *used) {
-                Some((_, to, place, left)) => {
-                    filled.insert(place.node, left);
-                    places.insert(tenant.fence, (to, place));
-                }
-                None => rest.push(tenant),
-            }
-        }
-        (places, rest)
     }
 
     /// Returns whether the run's part of a VM of `pool` is within the price that it has stated, if the VM has `left` free.
@@ -267,7 +221,7 @@ impl<'a> Merges<'a> {
         let is_booting = state.claims().any(|(_, claim)| claim.is_restart && claim.waits_for_nodes());
         let has_rented =
             plan.commands.iter().any(|command| matches!(command, PlanCommand::RequestNode { .. }));
-        if is_booting || has_rented {
+        if is_booting || has_rented || vm.has_newcomers {
             return None;
         }
 
@@ -291,7 +245,8 @@ impl<'a> Merges<'a> {
         let partners = nodes
             .filter(|(_, id)| *id != vm.id)
             .take(PARTNERS)
-            .filter_map(|(_, id)| self.inspect(id, None, plan));
+            .filter_map(|(_, id)| self.inspect(id, None, plan))
+            .filter(|other| !other.has_newcomers && !other.tenants.is_empty());
         let pairs = partners
             .filter_map(|other| find_cheapest(&[&vm.tenants[..], &other.tenants].concat(), &[vm, &other]));
         pairs.max_by_key(|(saving, ..)| *saving).map(|(_, each, offer)| (each, offer, true))
@@ -305,8 +260,10 @@ impl<'a> Merges<'a> {
         busy: &BusyPools,
     ) -> Vec<Rc<OfferView<'a>>> {
         let state = self.input.state;
-        let ids = state.list_offers(vm.tenants[0].attempt.slot.run);
-        let mut offers = Vec::from_iter(ids.iter().filter_map(|id| market.view(*id)));
+        let ids = BTreeSet::from_iter(
+            vm.tenants.iter().flat_map(|tenant| state.list_offers(tenant.attempt.slot.run)),
+        );
+        let mut offers = Vec::from_iter(ids.into_iter().filter_map(|id| market.view(*id)));
         offers.retain(|offer| {
             let max_price = state.find_serverless_terms(&offer.account.region).max_price;
             offer.tier() == vm.pool.settings.tier

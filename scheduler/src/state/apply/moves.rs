@@ -83,6 +83,16 @@ impl State {
             && let Some(claim) = self.claim(attempt.slot.run)
         {
             self.move_run(attempt.slot.run, claim.pool, context);
+            return;
+        }
+
+        // Only a merge chooses a GPU VM for a run without GPUs, so after any other end it waits for its own offers again.
+        let id = attempt.slot.run;
+        let pool = self.run(id).and_then(|run| self.pool(run.pool));
+        if pool.is_some_and(|pool| !self.holds_offer_of(id, pool) && self.may_lodge_in(id, pool))
+            && let Some(&(own, _)) = self.list_offer_pools(id).first()
+        {
+            self.move_run(id, own, context);
         }
     }
 

@@ -3,9 +3,9 @@
 //! A submission lists its sizes in full. The state stores each offer once, with what all runs have learned about it, and
 //! gives the run their ids. An offer gets a pool when its first VM is wanted.
 
-use crate::command::ServerlessTerms;
+use crate::command::{PoolSettings, ServerlessTerms};
 use crate::ids::{FNV_OFFSET, OfferId, PoolId, RunId, WorkspaceId, fnv1a};
-use crate::resources::{Tier, VmSize};
+use crate::resources::{Need, Tier, VmSize};
 use crate::state::State;
 use crate::state::pools::Pool;
 use crate::state::runs::{Attempt, Run};
@@ -94,10 +94,37 @@ impl State {
         }
     }
 
-    /// Returns whether `pool` holds VMs of an offer of the run `id`, which may then start there without a move.
+    /// Returns whether the serverless run `id` may be on the VMs of `pool` without leaving its offers.
     pub fn is_offered_to(&self, id: RunId, pool: &Pool) -> bool {
+        self.holds_offer_of(id, pool) || self.may_lodge_in(id, pool)
+    }
+
+    pub(crate) fn holds_offer_of(&self, id: RunId, pool: &Pool) -> bool {
         pool.offer.as_ref().is_some_and(|held| self.list_offers(id).contains(&held.id))
             && self.run(id).is_some_and(|run| run.workspace == pool.workspace)
+    }
+
+    /// Returns whether a merge may put the run `id`, which needs no GPU, on the CPUs that others leave free on the GPU VMs of
+    /// `pool`. No such VM is ever rented for it.
+    pub(crate) fn may_lodge_in(&self, id: RunId, pool: &Pool) -> bool {
+        let Some((run, settings)) = self.run(id).zip(self.settings(id)) else { return false };
+        let PoolSettings { region, tier, size, .. } = &pool.settings;
+        let needs_no_gpu = matches!(run.need, Need::Part(part) if part.gpu_milli == 0);
+        if !needs_no_gpu
+            || size.capacity.gpu_milli == 0
+            || pool.offer.is_none()
+            || run.workspace != pool.workspace
+        {
+            return false;
+        }
+
+        let mut teams = self.list_teams(self.workspace_name(run.workspace));
+        let has_own_sizes = settings.price_bound.is_stated
+            || teams.any(|(name, team)| name == run.team() && !team.vm_sizes.is_empty());
+        let mut offers = self.list_offers(id).iter().filter_map(|offer| self.offer(*offer));
+        self.is_known_to_resume(id)
+            && !has_own_sizes
+            && offers.any(|offer| offer.tier == *tier && offer.region == *region)
     }
 
     /// Returns the pool of the node of `attempt`. It differs from that of its `run` only in a serverless array.
@@ -150,7 +177,7 @@ impl State {
         let Some(run) = self.run(id) else { return Vec::new() };
         let team = self.find_renting_team(run.workspace, run.team());
         let is_of_team = |pool: &Pool| pool.offer.as_ref().is_some_and(|held| held.team.as_deref() == team);
-        self.pools().filter(|(_, pool)| is_of_team(pool) && self.is_offered_to(id, pool)).collect()
+        self.pools().filter(|(_, pool)| is_of_team(pool) && self.holds_offer_of(id, pool)).collect()
     }
 
     /// Returns the settings of the serverless VMs of `region`.
