@@ -20,3 +20,4 @@ mod zones;
 
 pub use calls::{CallFailure, CloudAnswer, CloudCall, FailureKind, ListedVm, Pacing, VmEnd, VmState};
 pub use reconciler::{Reconciled, Reconciler, RentingPool};
+pub use zones::find_recent as find_recent_setback;

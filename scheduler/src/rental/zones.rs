@@ -16,7 +16,8 @@ pub(super) fn market(pool: &PoolSettings, zone: &str) -> Market {
     (pool.size.name.clone(), pool.tier, zone.to_owned())
 }
 
-pub(super) fn find_recent(setback: Option<&Millis>, now: Millis) -> Option<Millis> {
+/// Returns the time of a zone's last `setback`, if that still counts. Zones are tried in the order of this value.
+pub fn find_recent(setback: Option<&Millis>, now: Millis) -> Option<Millis> {
     setback.copied().filter(|at| now.since(*at) < AVOIDED_FOR)
 }
 

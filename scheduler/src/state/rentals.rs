@@ -3,6 +3,7 @@
 //! An account counts as a region: it has quota and shortages of its own, and the `region` of its pools is its name.
 
 pub mod offers;
+pub mod sizes;
 
 use super::State;
 use super::costs::{BookedOutage, CostLedger, SpendingMeter};

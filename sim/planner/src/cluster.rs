@@ -44,7 +44,7 @@ pub use outcome::{ClusterOutcome, Fate, Misfit, PoolOutcome, SimulatedJob, TeamO
 pub use seeds::simulate_seeds;
 pub use series::LoadSeries;
 pub use simulation::{SimulationError, SimulationProgress, Watch, simulate};
-pub use submission::{list_replaced_gpus, misfits, sizes_of_jobs};
+pub use submission::{list_replaced_gpus, list_usable_pools, misfits, sizes_of_jobs};
 pub use waits::{Limit, WaitsByLimit};
 pub use window::CostWindow;
 
@@ -52,4 +52,4 @@ pub(super) use arrival_jitter::arrival_jitter;
 pub(super) use ledger::{part_of_vm, total_work};
 pub(super) use set_up::{check_bookings, check_run_quotas};
 pub(super) use simulation::simulate_unless;
-pub(super) use submission::open_pools;
+pub(super) use submission::{list_first_pools, open_pools};

@@ -18,15 +18,17 @@ pub mod market;
 pub mod pool;
 pub mod quota;
 pub mod run_quota;
+pub mod serverless;
 
 pub use booking::{ScenarioBooking, ScenarioResources};
 pub use check::ScenarioError;
 pub use elastic::{ElasticJobs, ElasticRange};
 pub use machines::{PlannedGpu, PlannedMachine};
-pub use market::{Evictions, HazardPhase, Spread, StockOuts, TraceStep};
+pub use market::{Evictions, HazardPhase, PlannedZone, Spread, StockOuts, TraceStep};
 pub use pool::{Commitment, CommitmentKind, PlannedPool, PricedSize};
 pub use quota::{PlannedQuota, TeamWeight};
 pub use run_quota::PlannedRunQuota;
+pub use serverless::{PlannedAccount, PlannedDeadline, RentalWish};
 
 /// All assumptions of a simulation. [`Scenario::check`] refuses what is inconsistent or absurd.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -37,6 +39,12 @@ pub struct Scenario {
     /// The pools; at least one is required. A job goes to the pool that it names. If no pool has that name, the job
     /// goes to the first pool of its team that can hold it, or else to the first pool without a team.
     pub pools: Vec<PlannedPool>,
+    /// If set, a job that names no ordinary pool runs serverless on the pools that are offers, and asks for this.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub serverless: Option<RentalWish>,
+    /// The provider accounts, at most one for each region. Empty by default.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub accounts: Vec<PlannedAccount>,
     /// The limits on the vCPUs of VMs. Anything that no quota covers is unlimited.
     pub quotas: Vec<PlannedQuota>,
     /// The weights of teams; 1 for each team that is not listed.
@@ -59,6 +67,10 @@ pub struct Scenario {
     pub elastic: Vec<ElasticJobs>,
     /// How jobs save their work. If `None`, a stopped job restarts from the beginning.
     pub checkpoints: Option<Checkpoints>,
+    /// Whether all jobs say that they continue from their checkpoints, so that they are moved to cheaper VMs. Defaults to
+    /// `false`.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub resumes: bool,
     /// Whether a job is stopped when its requested run time is over. Defaults to `true`. If `false`, the requested time
     /// is only the scheduler's estimate.
     pub stops_at_requested: bool,
@@ -123,6 +135,8 @@ impl Default for Scenario {
         Scenario {
             sizes: Vec::new(),
             pools: Vec::new(),
+            serverless: None,
+            accounts: Vec::new(),
             quotas: Vec::new(),
             teams: Vec::new(),
             run_quotas: Vec::new(),
@@ -131,6 +145,7 @@ impl Default for Scenario {
             crosses_bookings: None,
             elastic: Vec::new(),
             checkpoints: None,
+            resumes: false,
             stops_at_requested: true,
             resolution: Millis(1),
             length: None,
@@ -172,9 +187,11 @@ impl Scenario {
     }
 
     /// Returns `true` if a search may choose the number of nodes of `pool`. Pools that are already paid for are fixed,
-    /// unless there are no other pools. The server's own machine and pools with listed machines are always fixed.
+    /// unless there are no other pools. The server's own machine, offers and pools with listed machines are always
+    /// fixed.
     pub(super) fn can_resize(&self, pool: &PlannedPool) -> bool {
         pool.size != THIS_MACHINE
+            && !pool.is_offer
             && !pool.has_machines()
             && (!pool.is_paid || self.pools.iter().all(|pool| pool.is_paid))
     }

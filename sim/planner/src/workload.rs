@@ -6,8 +6,7 @@ use tidegate_scheduler::resources::Resources;
 use tidegate_scheduler::time::Millis;
 use tidegate_scheduler::time::WallMicros;
 
-use crate::scenario::Checkpoints;
-use crate::scenario::ElasticRange;
+use crate::scenario::{Checkpoints, ElasticRange, RentalWish};
 use tidegate_sim_base::Micros;
 
 pub mod cutting;
@@ -91,6 +90,8 @@ pub struct WorkloadJob {
     pub priority: Option<u8>,
     /// Whether the job must never be stopped for another one.
     pub is_protected: bool,
+    /// What the job said about rented VMs, if the trace records it.
+    pub rental: Option<Arc<RentalWish>>,
     /// The time that the job really waited, if the trace records it.
     pub waited: Option<Micros>,
 }

@@ -1,34 +1,34 @@
 //! Converts a scenario file into the cases to simulate. Sizes come from the catalogue, and traces from their files.
 
 mod elastic;
-mod evictions;
 mod machines;
+mod market;
 mod run_quotas;
+mod serverless;
 #[cfg(test)]
 mod tests;
 
 use crate::error::PlanError;
 use crate::sizes::Sizes;
 use crate::trace::read_file;
+use std::borrow::Cow;
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use tidegate_planner::Micros;
 use tidegate_planner::policies::Policy;
-use tidegate_planner::scenario::{
-    Checkpoints, Evictions, PlannedPool, PlannedQuota, Scenario, Seeds, Spread, StockOuts, TeamWeight,
-};
+use tidegate_planner::scenario::{Checkpoints, PlannedPool, PlannedQuota, Scenario, Seeds, TeamWeight};
 use tidegate_planner::study::{Case, Jobs, SimulatedBy, StudyWorkload};
 use tidegate_planner::workload::cutting::CutTo;
 use tidegate_planner::workload::generate::{DrawnUser, JobSize, RunTimes};
 use tidegate_planner::workload::{
-    ColumnNames, DateOrder, Generator, TraceEncoding, TraceFormat, TraceOptions, Workload,
+    ColumnNames, DateOrder, Generator, TraceEncoding, TraceFormat, TraceOptions, Workload, WorkloadJob,
 };
 use tidegate_scheduler::resources::{Resources, Tier};
 use tidegate_scheduler::time::{Millis, WallMicros};
 use tidegate_spec::{
-    PlanEvictions, PlanFile, PlanGenerator, PlanJobSize, PlanPool, PlanQuota, PlanRunTimes, PlanSpec,
-    PlanUser, PlanWorkload, read_plan,
+    PlanEvictions, PlanFile, PlanGenerator, PlanJobSize, PlanMarket, PlanPool, PlanQuota, PlanRunTimes,
+    PlanSpec, PlanUser, PlanWorkload, read_plan,
 };
 
 /// The content of a scenario file, converted into the cases to simulate.
@@ -72,7 +72,9 @@ pub fn list_named_files(path: &Path) -> Result<Vec<PathBuf>, PlanError> {
         if let PlanWorkload::Trace { path, .. } = &spec.workload {
             files.push(folder.join(path));
         }
-        for reason in spec.pools.iter().flat_map(|pool| &pool.evictions) {
+        let markets =
+            spec.pools.iter().map(|pool| &pool.market).chain(spec.serverless.iter().map(|it| &it.market));
+        for reason in markets.flat_map(PlanMarket::list_evictions) {
             if let PlanEvictions::Trace { path, .. } = reason {
                 files.push(folder.join(path));
             }
@@ -90,9 +92,9 @@ struct TraceCache<'a> {
 
 impl TraceCache<'_> {
     fn build_case(&mut self, name: String, spec: &PlanSpec) -> Result<Case, PlanError> {
-        let scenario = self.build_scenario(spec)?;
+        let mut scenario = self.build_scenario(spec)?;
         scenario.check().map_err(|error| {
-            let (key, reason) = translate_key_names(&error.field, &error.reason);
+            let (key, reason) = translate_key_names(&find_file_key(&error.field, spec), &error.reason);
             spec.error(&key, reason)
         })?;
         let mut jobs = self.load_jobs(spec)?;
@@ -106,6 +108,7 @@ impl TraceCache<'_> {
             let short = Generator { length: Micros::seconds(1), ..(**generator).clone() };
             short.draw(1).map_err(|error| spec.error("workload.generate", error.to_string()))?;
         }
+        serverless::drop_unusable_offers(&mut scenario, &list_job_shapes(&jobs.source));
         Ok(Case { name, by: SimulatedBy::Tidegate, scenario, jobs })
     }
 
@@ -124,6 +127,7 @@ impl TraceCache<'_> {
                 on_notice: checkpoints.on_notice,
                 restore: Millis(checkpoints.restore),
             }),
+            resumes: spec.checkpoints.is_some_and(|checkpoints| checkpoints.resumes),
             elastic: elastic::read(spec),
             operators: spec.operators.clone(),
             bookings: spec.bookings.iter().map(|booking| machines::convert_booking(booking, spec)).collect(),
@@ -136,10 +140,9 @@ impl TraceCache<'_> {
         };
         for (at, pool) in spec.pools.iter().enumerate() {
             let key = |name: &str| format!("pools[{at}].{name}");
-            let evictions: Result<Vec<Evictions>, PlanError> =
-                pool.evictions.iter().map(|reason| evictions::read(reason, &self.folder)).collect();
-            let evictions = evictions.map_err(|error| spec.error(&key("evictions"), error.to_string()))?;
-            scenario.pools.push(build_planned_pool(pool, evictions));
+            let mut planned = build_planned_pool(pool);
+            market::apply(&mut planned, (&format!("pools[{at}]"), &pool.market), spec, &self.folder)?;
+            scenario.pools.push(planned);
             if pool.machines.is_empty() {
                 let size = self.sizes.find(&pool.size, spec);
                 let size = size.map_err(|error| spec.error(&key("size"), error.to_string()))?;
@@ -148,6 +151,7 @@ impl TraceCache<'_> {
                 machines::add_machines(&mut scenario, at, spec, self.sizes)?;
             }
         }
+        serverless::add_offers(&mut scenario, spec, self.sizes, &self.folder)?;
         scenario.run_quotas = run_quotas::read(spec, &scenario)?;
         Ok(scenario)
     }
@@ -209,8 +213,7 @@ impl TraceCache<'_> {
     }
 }
 
-fn build_planned_pool(pool: &PlanPool, evictions: Vec<Evictions>) -> PlannedPool {
-    let plain = PlannedPool::new(pool.name.clone(), pool.size.clone(), pool.max_instances);
+fn build_planned_pool(pool: &PlanPool) -> PlannedPool {
     PlannedPool {
         tier: tier(pool.tier),
         region: pool.location.clone(),
@@ -221,15 +224,7 @@ fn build_planned_pool(pool: &PlanPool, evictions: Vec<Evictions>) -> PlannedPool
         order: pool.order,
         policy: pool.policy.clone(),
         options: pool.options.clone(),
-        boot: Spread(pool.boot.iter().copied().map(Millis).collect()),
-        release: pool.release.map_or(plain.release, Millis),
-        stock_outs: pool
-            .stock_outs
-            .map(|outs| StockOuts { every: Millis(outs.every), lasts: Millis(outs.lasts) }),
-        evictions,
-        notice: Millis(pool.notice),
-        breaks_after: pool.breaks_after.map(Millis),
-        ..plain
+        ..PlannedPool::new(pool.name.clone(), pool.size.clone(), pool.max_instances)
     }
 }
 
@@ -267,6 +262,31 @@ fn generator(drawn: &PlanGenerator) -> Generator {
         sizes: drawn.sizes.iter().map(size).collect(),
         teams: drawn.teams.iter().map(|(team, jobs)| (*jobs, Arc::from(&**team))).collect(),
         users: drawn.users.iter().map(user).collect(),
+    }
+}
+
+/// Returns a job of each kind that any seed may draw from `source`.
+pub(crate) fn list_job_shapes(source: &StudyWorkload) -> Cow<'_, [WorkloadJob]> {
+    let generator = match source {
+        StudyWorkload::Trace(trace) => return Cow::Borrowed(&trace.jobs),
+        StudyWorkload::Drawn(generator) => generator,
+    };
+    let shape = |(_, size): &(_, JobSize)| WorkloadJob {
+        instances: size.instances,
+        needs: size.needs,
+        ..WorkloadJob::default()
+    };
+    generator.sizes.iter().map(shape).collect()
+}
+
+/// Returns the key of the file that a `field` of the scenario comes from. The offers follow the file's own pools.
+fn find_file_key(field: &str, spec: &PlanSpec) -> String {
+    let of_pool = field.strip_prefix("pools[").and_then(|rest| rest.split_once(']'));
+    match of_pool {
+        Some((at, rest)) if at.parse().is_ok_and(|at: usize| at >= spec.pools.len()) => {
+            format!("serverless{rest}")
+        }
+        _ => field.to_owned(),
     }
 }
 

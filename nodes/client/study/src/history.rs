@@ -4,6 +4,7 @@ mod bookings;
 mod boots;
 mod machines;
 mod node_time;
+mod serverless;
 pub(crate) mod sharing;
 mod turnaround;
 
@@ -26,7 +27,7 @@ use tidegate_scheduler::message::StopCause;
 use tidegate_scheduler::policy::{Backfill, PoolPolicy, Preemption};
 use tidegate_scheduler::resources::{Resources, Tier};
 use tidegate_scheduler::state::machines::MACHINES_REGION;
-use tidegate_scheduler::state::pools::THIS_MACHINE;
+use tidegate_scheduler::state::pools::{SERVERLESS, THIS_MACHINE};
 use tidegate_scheduler::time::{Millis, WallMicros};
 use turnaround::Turnaround;
 
@@ -82,6 +83,8 @@ impl History {
         machines::add_machines(client, &pools.items, &bookings, &mut scenario)?;
         assumptions.extend(bookings::add_bookings(&bookings, &mut scenario));
         assumptions.extend(sharing::add_sharing(client, &pools.items, &quotas.items, &mut scenario)?);
+        assumptions.extend(serverless::add_offers(&mut scenario, &mut workload, &runs));
+        assumptions.extend(serverless::add_accounts(client, &pools.items, &mut scenario)?);
         assumptions.push("Pools, quotas and policies are those of today.".to_owned());
         let sources = NodeTimeSources {
             client,
@@ -211,7 +214,11 @@ fn build_planned_pool(
 ) -> Result<PlannedPool, PlanError> {
     let has_machines = pool.provider == "static";
     let seconds = |seconds: f64| Millis((seconds * 1000.0).max(0.0) as u64);
-    let boot = boots(pool, runs).or_else(|| Some(Spread(vec![seconds(pool.boot_seconds?)])));
+    let usual_boot = || Some(Spread(vec![seconds(pool.boot_seconds?)]));
+    // History does not say which offer each node of a serverless run had.
+    let boot = if is_serverless(&pool.name) { usual_boot() } else { None };
+    let boot = boot.or_else(|| boots(pool, runs)).or_else(usual_boot);
+    let own_runs = runs.iter().filter(|run| run.summary.pool == pool.name);
     if boot.is_none() && !has_machines {
         let time = span(DEFAULT_BOOT.0 as f64 / 1000.0);
         assumptions
@@ -249,15 +256,18 @@ fn build_planned_pool(
             .with_fallbacks(pool.fallbacks.clone()),
         options: sharing::read_options(pool)?,
         boot: boot.unwrap_or_else(|| Spread(vec![DEFAULT_BOOT])),
-        evictions: evictions(pool, runs).filter(|_| !has_machines).into_iter().collect(),
+        evictions: estimate_evictions(own_runs).filter(|_| !has_machines).into_iter().collect(),
         ..PlannedPool::new(pool.name.clone(), size_name(pool), nodes)
     })
 }
 
-/// Estimates the rate at which the nodes of `pool` were evicted while they had runs. Returns `None` if no attempt was
-/// evicted.
-fn evictions(pool: &PoolView, runs: &[RunDetails]) -> Option<Evictions> {
-    let attempts = || runs.iter().filter(|run| run.summary.pool == pool.name).flat_map(|run| &run.attempts);
+fn is_serverless(pool: &str) -> bool {
+    pool.starts_with(SERVERLESS)
+}
+
+/// Estimates the rate at which nodes were evicted while they had `runs`. Returns `None` if no attempt was evicted.
+fn estimate_evictions<'a>(runs: impl Iterator<Item = &'a RunDetails> + Clone) -> Option<Evictions> {
+    let attempts = || runs.clone().flat_map(|run| &run.attempts);
     let is_evicted = |result: &String| requeue_reason::cause(result) == Some(StopCause::Evicted);
     let evicted = attempts().filter(|attempt| attempt.result.as_ref().is_some_and(is_evicted)).count() as u64;
     let time = |attempt: &AttemptView| {

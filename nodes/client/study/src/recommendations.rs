@@ -2,6 +2,7 @@
 
 use crate::caution;
 use crate::error::PlanError;
+use crate::file::list_job_shapes;
 use crate::settings::StudySettings;
 use crate::sizes::Sizes;
 use crate::study::{Study, StudyOrigin};
@@ -13,6 +14,8 @@ use tidegate_planner::question::{
 use tidegate_planner::scenario::{Scenario, Spread};
 use tidegate_planner::study::{Case, StudyWorkload};
 use tidegate_planner::workload::Workload;
+
+const AS_POOLS: &str = "For this question, each serverless run keeps to a pool of one VM size.";
 
 impl Study {
     /// Answers each question about the first case. Each answer becomes a plan of the study.
@@ -65,11 +68,16 @@ impl Study {
 
     fn solve_question(&self, question: &Question, inquiry: &Inquiry<'_>) -> Result<Answer, PlanError> {
         let new_server = self.find_new_server(question)?;
-        let inquiry = &Inquiry { new_server: new_server.as_ref(), ..*inquiry };
+        let keeps_offers = matches!(question.kind, QuestionKind::Quota(_) | QuestionKind::Policies);
+        let with_pools = (inquiry.scenario.serverless.is_some() && !keeps_offers)
+            .then(|| inquiry.scenario.with_offers_as_pools(&list_job_shapes(&inquiry.jobs.source)));
+        let scenario = with_pools.as_ref().unwrap_or(inquiry.scenario);
+        let inquiry = &Inquiry { new_server: new_server.as_ref(), scenario, ..*inquiry };
         let mut result = answer(question, inquiry).map_err(|error| PlanError::Question {
             question: question.to_string(),
             error: Box::new(error),
         })?;
+        result.caveats.extend(with_pools.is_some().then(|| AS_POOLS.to_owned()));
         if let Some(best) = &result.best {
             result.notes.extend(before_applying(best, inquiry, &self.sizes));
             if let Some(trace) = self.trace_without_size() {

@@ -16,7 +16,7 @@ use tidegate_planner::policies::Policy;
 use tidegate_planner::question::{Question, exact_span};
 use tidegate_planner::scenario::{Checkpoints, Scenario, Seeds};
 use tidegate_planner::study::{Case, Jobs, SimulatedBy, StudyWorkload};
-use tidegate_planner::workload::{TraceOptions, Workload};
+use tidegate_planner::workload::{TraceOptions, Workload, WorkloadJob};
 use tidegate_spec::PlanSpec;
 
 /// The cases to simulate, each a workload on a set of pools, with the assumptions that a reader of the report must
@@ -121,16 +121,20 @@ impl Study {
         Ok(policy.notes)
     }
 
-    /// Lets recorded jobs save checkpoints if a policy or an elastic run depends on them. They then do so in every case, so that the cases can be
+    /// Lets recorded jobs save checkpoints if a policy, or a run that may be resized or moved, depends on them. They then do so in every case, so that the cases can be
     /// compared. A scenario file says itself whether its jobs save.
     fn assume_checkpoints(&mut self) {
-        let has_ranges = |case: &Case| match &case.jobs.source {
-            StudyWorkload::Trace(trace) => trace.jobs.iter().any(|job| job.range.is_some()),
+        let may_move = |job: &WorkloadJob| {
+            job.range.is_some()
+                || job.rental.as_ref().is_some_and(|wish| wish.resumes || wish.deadline.is_some())
+        };
+        let has_movers = |case: &Case| match &case.jobs.source {
+            StudyWorkload::Trace(trace) => trace.jobs.iter().any(may_move),
             StudyWorkload::Drawn(_) => false,
         };
         let needs_them = |case: &Case| {
             case.scenario.checkpoints.is_none()
-                && (case.scenario.depends_on_checkpoints() || has_ranges(case))
+                && (case.scenario.depends_on_checkpoints() || has_movers(case))
         };
         if !matches!(self.origin, StudyOrigin::File(_)) && self.cases.iter().any(needs_them) {
             self.cases.iter_mut().for_each(|case| case.scenario.checkpoints = Some(Checkpoints::ASSUMED));

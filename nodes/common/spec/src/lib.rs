@@ -101,9 +101,10 @@ pub use pipeline::{
 };
 pub use pipeline::{ContinuedStep, PIPELINE_KEYS, PROGRAMS_INPUT, SHARDS, SWEEP_KEYS};
 pub use plan::{
-    PlanBooking, PlanCheckpoints, PlanElasticJobs, PlanEvictions, PlanFile, PlanGenerator, PlanJobSize,
-    PlanMachines, PlanPool, PlanPrice, PlanQuota, PlanRunQuota, PlanRunTimes, PlanSize, PlanSpec,
-    PlanStockOuts, PlanUser, PlanWorkload, read_plan, read_prices,
+    PlanBooking, PlanCheckpoints, PlanDeadline, PlanElasticJobs, PlanEvictions, PlanFile, PlanGenerator,
+    PlanJobSize, PlanMachines, PlanMarket, PlanPool, PlanPrice, PlanQuota, PlanRunQuota, PlanRunTimes,
+    PlanServerless, PlanSize, PlanSpec, PlanStockOuts, PlanUser, PlanWorkload, PlanZone, read_plan,
+    read_prices,
 };
 pub use policy::{POLICY_TYPE, read_policy_file};
 pub use pool::{

@@ -3,6 +3,7 @@
 //! ```text
 //! scenario   the whole file, and its variations
 //! pools      VM sizes, pools, quotas and prices
+//! serverless runs that name no pool, and their account
 //! machines   the machines of a pool, and their bookings
 //! run_quotas quota on what runs hold
 //! market     what the provider does: boots, stock-outs, evictions
@@ -18,13 +19,15 @@ mod overlay;
 mod pools;
 mod run_quotas;
 mod scenario;
+mod serverless;
 #[cfg(test)]
 mod tests;
 mod workload;
 
 pub use machines::{PlanBooking, PlanMachines};
-pub use market::{PlanEvictions, PlanStockOuts};
+pub use market::{PlanEvictions, PlanMarket, PlanStockOuts, PlanZone};
 pub use pools::{PlanPool, PlanPrice, PlanQuota, PlanSize};
 pub use run_quotas::PlanRunQuota;
 pub use scenario::{PlanCheckpoints, PlanFile, PlanSpec, read_plan, read_prices};
+pub use serverless::{PlanDeadline, PlanServerless};
 pub use workload::{PlanElasticJobs, PlanGenerator, PlanJobSize, PlanRunTimes, PlanUser, PlanWorkload};

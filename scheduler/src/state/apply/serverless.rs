@@ -184,7 +184,7 @@ impl State {
     }
 
     /// Returns the settings of a new pool for `size`.
-    pub(crate) fn build_offer_settings(
+    pub fn build_offer_settings(
         &self,
         workspace: &str,
         (region, tier): (&str, Tier),

@@ -27,6 +27,9 @@ pub(super) fn find_binding_limit(
     if state.has_failed(pool) || state.retry_at(pool) > now {
         return Limit::Stock;
     }
+    if state.spending_room(id, state.wall()).is_some_and(|room| room.vms == 0) {
+        return Limit::Quota;
+    }
     let now = Now { time: now, wall: state.wall() };
     if state.quota().room(&pool.account(), pool.capacity().vcpu.into(), now) == 0 {
         return Limit::Quota;

@@ -88,7 +88,9 @@ pub(super) fn check(
             ledger.gauge.spent.iter().sum(),
             ledger.billed,
         )?;
-        let beyond = u64::from(pool.max_vms.saturating_sub(ledger.plan.max_nodes));
+        // The maximum of an offer applies to each team that has a quota.
+        let max = if ledger.plan.is_offer { u32::MAX } else { ledger.plan.max_nodes };
+        let beyond = u64::from(pool.max_vms.saturating_sub(max));
         same(format!("the number of VMs of pool {} beyond its maximum", pool.name), beyond, 0)?;
     }
     let by_team: u64 = outcome.teams.iter().map(|team| team.vm_time).sum();

@@ -8,7 +8,7 @@ use tidegate_scheduler::event::{Ending, Event, What};
 use tidegate_scheduler::forecast::{DurationModel, NodeLoss};
 use tidegate_scheduler::ids::{NodeId, RunId, Slot};
 use tidegate_scheduler::message::StopCause;
-use tidegate_scheduler::resources::Resources;
+use tidegate_scheduler::resources::{Resources, Tier};
 use tidegate_scheduler::state::pools::Pool;
 use tidegate_scheduler::state::runs::Attempt;
 use tidegate_scheduler::time::Millis;
@@ -20,8 +20,8 @@ use super::vms::Vms;
 use super::waits::{Limit, WaitsByLimit};
 use super::window::CostWindow;
 use super::work::{AttemptWork, WorkDone};
-use crate::scenario::Scenario;
 use crate::scenario::elastic::scale_time;
+use crate::scenario::{PlannedPool, Scenario};
 use crate::workload::{Workload, WorkloadJob};
 use tidegate_sim_base::Micros;
 
@@ -35,6 +35,8 @@ pub(super) struct Ledger<'a> {
     pub(super) scenario: &'a Scenario,
     pub(super) teams: Teams<'a>,
     pub(super) vms: Vms<'a>,
+    /// The index in the scenario of each of the core's pools, by name. An offer has a further pool for each team with a quota.
+    pub(super) pool_numbers: BTreeMap<String, usize>,
     pub(super) window: CostWindow,
     pub(super) jobs: Vec<SimulatedJob>,
     /// How long each job works in all, with the number of instances that it has in the workload.
@@ -134,6 +136,7 @@ impl<'a> Ledger<'a> {
             scenario,
             teams,
             vms,
+            pool_numbers: BTreeMap::new(),
             window,
             jobs: vec![SimulatedJob::default(); workload.jobs.len()],
             work,
@@ -141,7 +144,7 @@ impl<'a> Ledger<'a> {
             open: BTreeMap::new(),
             held: 0,
             ended: 0,
-            reports_checkpoints: scenario.depends_on_checkpoints(),
+            reports_checkpoints: scenario.depends_on_checkpoints() || may_save_money(workload, scenario),
             now: Millis(0),
             last_change: Millis(0),
             #[cfg(test)]
@@ -201,8 +204,21 @@ impl<'a> Ledger<'a> {
         self.jobs[number as usize].waits.add_all(&waits);
     }
 
+    fn on_moved(&mut self, number: u32, pool: usize, now: Millis) {
+        if self.open.get(&number).is_some_and(|open| open.attempt.is_none()) {
+            self.unqueue(number, None, now);
+            self.queue(number, pool, now);
+        }
+    }
+
     fn on_started(&mut self, slot: Slot, vm: NodeId, now: Millis) {
         let Some(number) = self.job_of(slot.run) else { return };
+        // A serverless job may start on the VM of an offer for which it was not queued.
+        if let Some(pool) = self.vms.find_pool(vm)
+            && self.open.get(&number).is_some_and(|open| open.pool != pool)
+        {
+            self.on_moved(number, pool, now);
+        }
         let booted = self.vms.start_job(vm, now);
         let job = &self.workload.jobs[number as usize];
         let simulated = &mut self.jobs[number as usize];
@@ -288,7 +304,8 @@ impl<'a> Ledger<'a> {
         if is_queued {
             simulated.stops += 1;
             simulated.yields += u32::from(attempt.cause == Some(StopCause::Yielded));
-            simulated.moves += u32::from(attempt.cause == Some(StopCause::Relocated));
+            simulated.moves +=
+                u32::from(matches!(attempt.cause, Some(StopCause::Relocated | StopCause::Economizing)));
             simulated.fate = Fate::Waiting;
             self.queue(number, pool, now);
         }
@@ -339,6 +356,13 @@ impl<'a> Ledger<'a> {
             self.vms.pools[open.pool].charge(self.teams.of_job(job), attempt.resources, time);
         }
     }
+}
+
+/// Returns whether some job may be moved at a save, so that a VM can be released.
+fn may_save_money(workload: &Workload, scenario: &Scenario) -> bool {
+    let resumes = |job: &WorkloadJob| job.rental.as_ref().is_some_and(|wish| wish.resumes);
+    let can_save = |pool: &PlannedPool| pool.min_nodes < pool.max_nodes || pool.tier == Tier::LowPriority;
+    scenario.pools.iter().any(can_save) && (scenario.resumes || workload.jobs.iter().any(resumes))
 }
 
 /// Returns the total run time of `job`, capped at the requested time if the scenario sets `stops_at_requested`.
@@ -444,7 +468,7 @@ impl DurationModel for Ledger<'_> {
         self.now = now;
         match &event.what {
             What::Submitted { pool, submit, .. } => {
-                if let (Ok(job), Some(pool)) = (submit.name.parse(), pool_number(pool)) {
+                if let (Ok(job), Some(pool)) = (submit.name.parse(), self.pool_numbers.get(pool).copied()) {
                     self.on_submitted(job, pool, submit.count, submit.scheduling.expected_time, now);
                 }
             }
@@ -465,13 +489,15 @@ impl DurationModel for Ledger<'_> {
             }
             What::RunEnded { run, ending } => self.on_job_ended(*run, *ending, now),
             What::Moved { run, pool } => {
-                if let Some((job, pool)) = self.job_of(*run).zip(pool_number(pool)) {
-                    self.unqueue(job, None, now);
-                    self.queue(job, pool, now);
+                if let Some((job, pool)) = self.job_of(*run).zip(self.pool_numbers.get(pool).copied()) {
+                    self.on_moved(job, pool, now);
                 }
             }
             What::Node { node, pool, change } => {
-                if let Some(pool) = pool_number(pool) {
+                if let Some(&pool) = self.pool_numbers.get(pool) {
+                    let ledger = &mut self.vms.pools[pool];
+                    ledger.provider.has_gang = !ledger.plan.zones.is_empty()
+                        && self.open.values().any(|open| open.pool == pool && open.size > 1);
                     self.vms.sees(*node, pool, change, now);
                 }
             }
@@ -484,8 +510,4 @@ impl DurationModel for Ledger<'_> {
 /// restricts names more than scenarios do.
 pub(super) fn pool_name(number: usize) -> String {
     format!("p{number}")
-}
-
-fn pool_number(name: &str) -> Option<usize> {
-    name.strip_prefix('p')?.parse().ok()
 }

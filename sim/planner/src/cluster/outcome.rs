@@ -43,7 +43,7 @@ pub struct SimulatedJob {
     pub stops: u32,
     /// The number of `stops` that were yields at a checkpoint.
     pub yields: u32,
-    /// The number of `stops` that were moves to free capacity for a waiting job.
+    /// The number of `stops` that were moves: to free capacity for a waiting job, or to cheaper VMs.
     pub moves: u32,
     /// The time that the job waited, including waits after a stop, by the limit that blocked it.
     pub waits: WaitsByLimit,
@@ -91,6 +91,8 @@ pub enum Misfit {
     TooLarge,
     TooManyAtOnce,
     BeyondQuota,
+    /// The limits of the account, or the job's bound on the price, allow none of the VMs that the job needs.
+    BeyondSpending,
     /// The job has more instances than the core accepts, however large the cluster is.
     TooManyInstances,
     BeyondPoolLimits,
@@ -114,6 +116,9 @@ impl fmt::Display for Misfit {
             Misfit::TooManyAtOnce => f.write_str("it needs more VMs at once than its pool may have"),
             Misfit::BeyondQuota => {
                 f.write_str("it needs more vCPU at once than the quota of its pool allows")
+            }
+            Misfit::BeyondSpending => {
+                f.write_str("its VMs would exceed `max_vms`, a limit on cost or `max_price`")
             }
             Misfit::BeyondPoolLimits => f.write_str("it exceeds the `limits` of its pool or class"),
             Misfit::BeyondRunQuota => f.write_str("it exceeds a limit of the quota of runs by itself"),

@@ -3,14 +3,17 @@
 //! Each VM draws its own random numbers, determined by its pool and its index among the VMs of that pool. So the VMs of
 //! two scenarios have the same fate as far as their pools are alike.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use tidegate_scheduler::forecast::NodeLoss;
+use tidegate_scheduler::rental::find_recent_setback;
+use tidegate_scheduler::resources::Tier;
+use tidegate_scheduler::sorting::CompactSort;
 use tidegate_scheduler::time::Millis;
 
 use super::availability::Availability;
 use super::periods::{Moments, Periods};
-use crate::scenario::{Evictions, HazardPhase, PlannedPool, Spread};
+use crate::scenario::{Evictions, HazardPhase, PlannedPool, PlannedZone, Spread, StockOuts};
 use tidegate_sim_base::Random;
 
 /// The fixed-point representation of 1, with 32 fractional bits, used for the cumulative hazard that a VM survives.
@@ -21,45 +24,150 @@ const UNIT: u64 = 1 << 32;
 pub(super) struct PoolProviderModel<'a> {
     plan: &'a PlannedPool,
     boots: u64,
+    /// The stock and the evictions that all zones share.
+    region: StockModel<'a>,
+    zones: Vec<StockModel<'a>>,
+    /// The time at which each zone last evicted a VM.
+    evicted: BTreeMap<usize, Millis>,
+    /// The number of VMs in each zone.
+    vms: Vec<i64>,
+    /// Whether a gang is in the pool, which has to be set before a request only if there are zones.
+    pub(super) has_gang: bool,
+}
+
+/// Where a VM is.
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct VmSite {
+    /// Its place in the pool's availability trace, if the pool has one.
+    place: Option<u32>,
+    /// The index of its zone, and its place in that zone's trace.
+    zone: Option<(usize, Option<u32>)>,
+}
+
+impl<'a> PoolProviderModel<'a> {
+    pub(super) fn new(plan: &'a PlannedPool, seed: u64) -> PoolProviderModel<'a> {
+        let name = format!("pool {}", plan.name);
+        let of_zone = |zone: &'a PlannedZone| {
+            StockModel::new(&format!("{name} in zone {}", zone.name), zone.stock_outs, &zone.evictions, seed)
+        };
+        PoolProviderModel {
+            plan,
+            boots: Random::stream(seed, &format!("boots of {name}")).next_u64(),
+            region: StockModel::new(&name, plan.stock_outs, &plan.evictions, seed),
+            zones: plan.zones.iter().map(of_zone).collect(),
+            evicted: BTreeMap::new(),
+            vms: vec![0; plan.zones.len()],
+            has_gang: false,
+        }
+    }
+
+    /// Requests a VM at `now`, and tries the zones in the order in which a controller does.
+    pub(super) fn request(&mut self, now: Millis) -> Result<VmSite, OutOfStock> {
+        let place = self.region.take(now)?;
+        if self.zones.is_empty() {
+            return Ok(VmSite { place, zone: None });
+        }
+
+        // Low-priority VMs are spread over the zones, unless a gang needs them together.
+        let spread = match self.plan.tier {
+            Tier::Dedicated => 0,
+            Tier::LowPriority if self.has_gang => -1,
+            Tier::LowPriority => 1,
+        };
+        let mut order = Vec::from_iter(0..self.zones.len());
+        order.compact_sort_by_key(|zone| {
+            (find_recent_setback(self.evicted.get(zone), now), spread * self.vms[*zone])
+        });
+        let Some(zone) = order.into_iter().find_map(|zone| Some((zone, self.zones[zone].take(now).ok()?)))
+        else {
+            self.region.give_back(place);
+            return Err(OutOfStock);
+        };
+        self.vms[zone.0] += 1;
+        Ok(VmSite { place, zone: Some(zone) })
+    }
+
+    /// Frees the site of a VM that is gone.
+    pub(super) fn give_back(&mut self, site: VmSite) {
+        self.region.give_back(site.place);
+        if let Some((zone, place)) = site.zone {
+            self.zones[zone].give_back(place);
+            self.vms[zone] -= 1;
+        }
+    }
+
+    pub(super) fn record_eviction(&mut self, site: VmSite, now: Millis) {
+        self.evicted.extend(site.zone.map(|(zone, _)| (zone, now)));
+    }
+
+    pub(super) fn boots_in(&self, vm: u64) -> Millis {
+        draw(&self.plan.boot, &mut Random::for_entity(self.boots, vm))
+    }
+
+    /// Draws when and how a VM that becomes ready at `now` is lost. Returns `None` if the VM is never lost.
+    pub(super) fn sample_loss(&mut self, vm: u64, site: VmSite, now: Millis) -> Option<(Millis, NodeLoss)> {
+        let mut random = Random::for_entity(self.region.losses, vm);
+        let mut first = self.region.sample_eviction(&mut random, site.place, now);
+        if let Some((zone, place)) = site.zone {
+            let zone = &mut self.zones[zone];
+            first = first.min(zone.sample_eviction(&mut Random::for_entity(zone.losses, vm), place, now));
+        }
+
+        let breaks = self.plan.breaks_after.map(|mean| Millis(random.exponential(mean.0)));
+        match breaks.filter(|breaks| *breaks < first) {
+            Some(breaks) => Some((breaks, NodeLoss::Failed)),
+            None if first == Millis::NEVER => None,
+            None => Some((first, NodeLoss::Evicted { notice: self.plan.notice })),
+        }
+    }
+}
+
+/// The stock-outs and the evictions of a pool, or of one of its zones.
+#[derive(Debug)]
+struct StockModel<'a> {
+    evictions: &'a [Evictions],
     losses: u64,
     stock_outs: Option<Periods>,
-    /// The times of the shocks, with one sequence for each `Evictions::Shocks` entry of the pool.
+    /// The times of the shocks, with one sequence for each `Evictions::Shocks` entry.
     shocks: Vec<Moments>,
     available: Option<Availability<'a>>,
     /// The places in the availability trace that VMs currently occupy.
     taken: BTreeSet<u32>,
 }
 
-impl<'a> PoolProviderModel<'a> {
-    pub(super) fn new(plan: &'a PlannedPool, seed: u64) -> PoolProviderModel<'a> {
-        let stream = |purpose: &str| Random::stream(seed, &format!("{purpose} of pool {}", plan.name));
-        let shocks = plan.evictions.iter().filter_map(|evictions| match evictions {
+impl<'a> StockModel<'a> {
+    fn new(
+        name: &str,
+        stock_outs: Option<StockOuts>,
+        evictions: &'a [Evictions],
+        seed: u64,
+    ) -> StockModel<'a> {
+        let stream = |purpose: &str| Random::stream(seed, &format!("{purpose} of {name}"));
+        let shocks = evictions.iter().filter_map(|evictions| match evictions {
             Evictions::Shocks { name, every, .. } => {
                 Some(Moments::new(Random::stream(seed, &format!("shocks {name}")), *every))
             }
             _ => None,
         });
-        let mut available = plan.evictions.iter().filter_map(|evictions| match evictions {
+        let mut available = evictions.iter().filter_map(|evictions| match evictions {
             Evictions::Trace { steps, length, times, begins } => {
                 let begins = begins.unwrap_or_else(|| Millis(stream("begin").below(length.0)));
                 Some(Availability::new(steps, *length, *times, begins))
             }
             _ => None,
         });
-        PoolProviderModel {
-            plan,
-            boots: stream("boots").next_u64(),
+        StockModel {
+            evictions,
             losses: stream("losses").next_u64(),
-            stock_outs: plan.stock_outs.map(|outs| Periods::new(stream("stock"), outs.every, outs.lasts)),
+            stock_outs: stock_outs.map(|outs| Periods::new(stream("stock"), outs.every, outs.lasts)),
             shocks: shocks.collect(),
             available: available.next(),
             taken: BTreeSet::new(),
         }
     }
 
-    /// Requests a VM at `now`. Returns the place that the VM takes in the availability trace, or `None` if the pool has
-    /// no trace. Fails if the provider is out of stock.
-    pub(super) fn request(&mut self, now: Millis) -> Result<Option<u32>, OutOfStock> {
+    /// Takes a VM at `now`. Returns its place in the availability trace, or `None` if there is no trace.
+    fn take(&mut self, now: Millis) -> Result<Option<u32>, OutOfStock> {
         if self.stock_outs.as_mut().is_some_and(|outs| outs.covers(now)) {
             return Err(OutOfStock);
         }
@@ -69,33 +177,22 @@ impl<'a> PoolProviderModel<'a> {
         Ok(Some(place))
     }
 
-    /// Frees the place in the availability trace of a VM that is gone.
-    pub(super) fn give_back(&mut self, place: Option<u32>) {
+    fn give_back(&mut self, place: Option<u32>) {
         if let Some(place) = place {
             self.taken.remove(&place);
         }
     }
 
-    pub(super) fn boots_in(&self, vm: u64) -> Millis {
-        draw(&self.plan.boot, &mut Random::for_entity(self.boots, vm))
-    }
-
-    /// Draws when and how a VM that becomes ready at `now` is lost. Returns `None` if the VM is never lost.
-    pub(super) fn sample_loss(
-        &mut self,
-        vm: u64,
-        place: Option<u32>,
-        now: Millis,
-    ) -> Option<(Millis, NodeLoss)> {
-        let mut random = Random::for_entity(self.losses, vm);
+    /// Draws the time until a VM that becomes ready at `now` is evicted, which may be `Millis::NEVER`.
+    fn sample_eviction(&mut self, random: &mut Random, place: Option<u32>, now: Millis) -> Millis {
         let mut shocks = self.shocks.iter_mut();
         let mut first = Millis::NEVER;
-        for evictions in &self.plan.evictions {
+        for evictions in self.evictions {
             let after = match evictions {
                 Evictions::Exponential { mean } => Some(Millis(random.exponential(mean.0))),
                 Evictions::Piecewise { phases } => survives(phases, random.exponential(UNIT)),
                 Evictions::Shocks { percent, .. } => {
-                    shocks.next().map(|shocks| sample_first_hit(shocks, *percent, &mut random, now))
+                    shocks.next().map(|shocks| sample_first_hit(shocks, *percent, random, now))
                 }
                 Evictions::Trace { .. } => {
                     let available = self.available.as_ref().zip(place);
@@ -104,12 +201,7 @@ impl<'a> PoolProviderModel<'a> {
             };
             first = first.min(after.unwrap_or(Millis::NEVER));
         }
-        let breaks = self.plan.breaks_after.map(|mean| Millis(random.exponential(mean.0)));
-        match breaks.filter(|breaks| *breaks < first) {
-            Some(breaks) => Some((breaks, NodeLoss::Failed)),
-            None if first == Millis::NEVER => None,
-            None => Some((first, NodeLoss::Evicted { notice: self.plan.notice })),
-        }
+        first
     }
 }
 
@@ -206,7 +298,9 @@ mod tests {
         let mut one = PoolProviderModel::new(&one, 5);
         let mut other = PoolProviderModel::new(&other, 5);
         let moments = |provider: &mut PoolProviderModel<'_>| -> Vec<u64> {
-            (0..1000).filter_map(|vm| Some(provider.sample_loss(vm, None, Millis(0))?.0.0)).collect()
+            (0..1000)
+                .filter_map(|vm| Some(provider.sample_loss(vm, VmSite::default(), Millis(0))?.0.0))
+                .collect()
         };
         let one = moments(&mut one);
         let other = moments(&mut other);

@@ -7,7 +7,8 @@ use tidegate_scheduler::access::{AccessRole, Roles, UserChange};
 use tidegate_scheduler::allowance::Allowance;
 use tidegate_scheduler::booking::BookingHolder;
 use tidegate_scheduler::command::{
-    ClientCommand, Command, Entry, Observation, PlanCommand, PoolSettings, QuotaKey,
+    AccountTerms, ClientCommand, Command, Entry, Observation, PlanCommand, PoolSettings, QuotaKey,
+    RentalCommand, RentalTerms,
 };
 use tidegate_scheduler::event::Event;
 use tidegate_scheduler::forecast::DurationModel;
@@ -23,7 +24,7 @@ use super::bookings::make_bookings;
 use super::ledger::{Ledger, pool_name};
 use super::machines::join_machines;
 use super::teams::Teams;
-use crate::scenario::{PlannedPool, PricedSize, Scenario, ScenarioError};
+use crate::scenario::{PlannedAccount, PlannedPool, PricedSize, Scenario, ScenarioError};
 use crate::workload::Workload;
 
 /// Returns a cluster with the quotas, pools, machines, users and bookings of a scenario, but without VMs.
@@ -37,31 +38,94 @@ pub(super) fn configure(
         execute(&mut state, wall, ClientCommand::SetQuota { key, allowance: Some(allowance) })
             .map_err(|refusal| ScenarioError { field, reason: refusal.to_string() })?;
     }
-    for (number, plan) in scenario.pools.iter().enumerate() {
-        let Some(size) = scenario.size(&plan.size) else { continue };
-        let settings = settings(scenario, number, plan, size, teams);
-        let options = (!plan.options.is_empty()).then(|| ClientCommand::SetPoolOptions {
-            workspace: settings.workspace.clone(),
-            pool: settings.name.clone(),
-            options: Box::new(plan.options.clone()),
-        });
-        let create =
-            if plan.has_machines() { ClientCommand::ApplyMachinePool } else { ClientCommand::ApplyPool };
-        let refuse = |refusal: Refusal| ScenarioError {
-            field: format!("pools[{number}]"),
-            reason: refusal.to_string(),
-        };
-        for command in [create(Box::new(settings))].into_iter().chain(options) {
-            execute(&mut state, wall, command).map_err(refuse)?;
-        }
-        if plan.has_machines() {
-            join_machines(&mut state, scenario, number, wall).map_err(refuse)?;
-        }
+
+    // The limits come after the pools, because a pool whose VMs they never allow would be refused.
+    let unlimited = |account: &PlannedAccount| PlannedAccount {
+        max_hourly_cost: None,
+        max_monthly_cost: None,
+        ..account.clone()
+    };
+    set_accounts(&mut state, scenario.accounts.iter().map(unlimited), wall)?;
+    for number in 0..scenario.pools.len() {
+        add_pool(&mut state, (scenario, number), None, teams, wall)?;
     }
+    for (number, team) in list_team_offers(&state, scenario, teams) {
+        add_pool(&mut state, (scenario, number), Some(&team), teams, wall)?;
+    }
+    set_accounts(&mut state, scenario.accounts.iter().cloned(), wall)?;
+
     set_run_quotas(&mut state, scenario, teams, wall)?;
     add_users(&mut state, scenario, teams, wall)?;
     make_bookings(&mut state, scenario, teams, wall)?;
     Ok(state)
+}
+
+fn set_accounts(
+    state: &mut State,
+    accounts: impl Iterator<Item = PlannedAccount>,
+    wall: WallMicros,
+) -> Result<(), ScenarioError> {
+    for (at, account) in accounts.enumerate() {
+        let mut terms = AccountTerms { max_vms: account.max_vms, ..AccountTerms::default() };
+        (terms.limits.hourly, terms.limits.monthly) = (account.max_hourly_cost, account.max_monthly_cost);
+        let account = region_name(&account.region);
+        let command = RentalCommand::SetAccount { account, terms, cluster: "plan".into(), key: vec![0] };
+        execute(state, wall, ClientCommand::Rental(Box::new(command))).map_err(|refusal| ScenarioError {
+            field: format!("accounts[{at}]"),
+            reason: refusal.to_string(),
+        })?;
+    }
+    Ok(())
+}
+
+/// Lists the index of each offer with each team that rents serverless VMs of its own.
+fn list_team_offers(state: &State, scenario: &Scenario, teams: &Teams<'_>) -> Vec<(usize, String)> {
+    let Some(workspace) = state.workspace(DEFAULT_WORKSPACE) else { return Vec::new() };
+    let renting =
+        (1..teams.count()).map(Teams::code).filter(|team| state.find_renting_team(workspace, team).is_some());
+    let offers = || (0..scenario.pools.len()).filter(|number| scenario.pools[*number].is_offer);
+    renting.flat_map(|team| offers().map(move |number| (number, team.clone()))).collect()
+}
+
+/// Creates the pool `number`, or the pool that the offer `number` has for `team`. The core adopts the pool of an offer when
+/// it first wants a VM of it.
+fn add_pool(
+    state: &mut State,
+    (scenario, number): (&Scenario, usize),
+    team: Option<&str>,
+    teams: &Teams<'_>,
+    wall: WallMicros,
+) -> Result<(), ScenarioError> {
+    let plan = &scenario.pools[number];
+    let Some(size) = scenario.size(&plan.size) else { return Ok(()) };
+    let mut settings = settings(scenario, number, plan, size, teams);
+    if plan.is_offer {
+        let place = (settings.region.as_str(), plan.tier);
+        let created = state.build_offer_settings(&settings.workspace, place, &settings.size, team);
+        (settings.name, settings.team) = (created.name, created.team);
+    }
+
+    let options = (!plan.options.is_empty()).then(|| ClientCommand::SetPoolOptions {
+        workspace: settings.workspace.clone(),
+        pool: settings.name.clone(),
+        options: Box::new(plan.options.clone()),
+    });
+    let create = if plan.has_machines() {
+        ClientCommand::ApplyMachinePool(Box::new(settings))
+    } else if scenario.find_account(plan).is_some() {
+        ClientCommand::Rental(Box::new(RentalCommand::ApplyPool { settings, terms: RentalTerms::default() }))
+    } else {
+        ClientCommand::ApplyPool(Box::new(settings))
+    };
+    let refuse =
+        |refusal: Refusal| ScenarioError { field: format!("pools[{number}]"), reason: refusal.to_string() };
+    for command in [create].into_iter().chain(options) {
+        execute(state, wall, command).map_err(refuse)?;
+    }
+    if plan.has_machines() {
+        join_machines(state, scenario, number, wall).map_err(refuse)?;
+    }
+    Ok(())
 }
 
 /// Adds the operators and the users who hold a booking to `state`. The core does not need to know other users.
@@ -124,7 +188,8 @@ fn set_run_quotas(
         key.scope.class.clone_from(&quota.class);
         if let Some(pool) = &quota.pool {
             let Some(number) = scenario.find_counted_pool(pool) else { continue };
-            key = key.in_pool(pool_name(number));
+            let created = state.pools().nth(number).map(|(_, pool)| pool.settings.name.clone());
+            key = key.in_pool(created.unwrap_or_else(|| pool_name(number)));
         }
         let mut change = RunQuotaChange::new(key, Some(quota.allowance));
         let sizes = scenario.sizes.iter().filter(|size| quota.names_model_of(size));
@@ -140,10 +205,11 @@ fn set_run_quotas(
     Ok(())
 }
 
-/// Returns the core's name for `size`. A size that a run quota refers to is named by its index, because the core
-/// restricts names in quotas more.
+/// Returns the core's name for `size`. A size that a run quota refers to, or that may be offered, is named by its index,
+/// because the core restricts the names of quotas and pools more.
 fn encode_size(scenario: &Scenario, size: &PricedSize) -> String {
-    let is_named = scenario.run_quotas.iter().any(|quota| quota.names_model_of(size));
+    let is_named =
+        scenario.serverless.is_some() || scenario.run_quotas.iter().any(|quota| quota.names_model_of(size));
     let number = scenario.sizes.iter().position(|known| is_named && known.name == size.name);
     number.map_or_else(|| size.name.clone(), |number| format!("s{number}"))
 }
@@ -155,8 +221,15 @@ pub(super) fn set_up(
     wall: WallMicros,
 ) -> Result<State, ScenarioError> {
     let mut state = configure(scenario, &ledger.teams, wall)?;
-    let pools: Vec<(PoolId, u32)> =
-        state.pools().map(|(id, pool)| (id, pool.settings.min_instances)).collect();
+    let of_teams = list_team_offers(&state, scenario, &ledger.teams).into_iter().map(|(number, _)| number);
+    let names = state.pools().map(|(_, pool)| pool.settings.name.clone());
+    ledger.pool_numbers = names.zip((0..scenario.pools.len()).chain(of_teams)).collect();
+
+    let pools: Vec<(PoolId, u32)> = state
+        .pools()
+        .take(scenario.pools.len())
+        .map(|(id, pool)| (id, pool.settings.min_instances))
+        .collect();
     for (number, (pool, nodes)) in pools.into_iter().enumerate() {
         if state.machines().has_pool(pool) {
             for (id, node) in state.nodes().filter(|(_, node)| node.pool == pool) {
@@ -190,6 +263,16 @@ pub(super) fn execute(state: &mut State, wall: WallMicros, command: ClientComman
     apply(state, wall, vec![Command::Client { key: None, command }]).0.map_or(Ok(()), Err)
 }
 
+/// Returns the `size` of the pool `plan` as the core knows it.
+pub(super) fn build_vm_size(scenario: &Scenario, plan: &PlannedPool, size: &PricedSize) -> VmSize {
+    VmSize {
+        name: encode_size(scenario, size),
+        family: size.family.clone(),
+        capacity: size.capacity,
+        hourly_price_micros: plan.hourly_price(size).unwrap_or(0),
+    }
+}
+
 fn settings(
     scenario: &Scenario,
     number: usize,
@@ -197,16 +280,17 @@ fn settings(
     size: &PricedSize,
     teams: &Teams<'_>,
 ) -> PoolSettings {
-    let renamed = |name: &String| scenario.pools.iter().position(|pool| pool.name == *name).map(pool_name);
-    let fallbacks = plan.policy.fallbacks.iter().filter_map(renamed).collect();
-    let size = VmSize {
-        // Quota on a GPU model counts machines by their GPUs, so a pool of machines must not use the name of a VM size.
-        name: if plan.has_machines() { pool_name(number) } else { encode_size(scenario, size) },
-        family: size.family.clone(),
-        // In a pool without a capacity, each machine becomes a single node.
-        capacity: if plan.has_machines() { Resources::default() } else { size.capacity },
-        hourly_price_micros: plan.hourly_price(size).unwrap_or(0),
+    let renamed = |name: &String| {
+        scenario.pools.iter().position(|pool| pool.name == *name && !pool.is_offer).map(pool_name)
     };
+    let fallbacks = plan.policy.fallbacks.iter().filter_map(renamed).collect();
+    let mut size = build_vm_size(scenario, plan, size);
+    if plan.has_machines() {
+        // Quota on a GPU model counts machines by their GPUs, so a pool of machines must not use the name of a VM size.
+        size.name = pool_name(number);
+        // In a pool without a capacity, each machine becomes a single node.
+        size.capacity = Resources::default();
+    }
     PoolSettings::new(pool_name(number), size, plan.max_nodes)
         .with_team(plan.team.as_deref().map(|team| Teams::code(teams.number(team))))
         .with_region(region_name(&plan.region))
@@ -256,6 +340,6 @@ fn allowances(scenario: &Scenario, teams: &Teams<'_>) -> Vec<(String, QuotaKey, 
 
 /// Returns the core's name for `region`, which is never empty. glibc compares empty strings very slowly on some
 /// processors, and every quota lookup compares regions: that took a quarter of a simulation's time.
-fn region_name(region: &str) -> String {
+pub(super) fn region_name(region: &str) -> String {
     format!("r{region}")
 }

@@ -4,8 +4,10 @@ use std::ops::ControlFlow;
 
 use thiserror::Error;
 use tidegate_scheduler::Limits;
-use tidegate_scheduler::command::ClientCommand;
+use tidegate_scheduler::command::{ClientCommand, Observation};
+use tidegate_scheduler::event::{Event, NodeChange, What};
 use tidegate_scheduler::forecast::{Fork, IndexedFork, Simulation};
+use tidegate_scheduler::ids::PoolId;
 use tidegate_scheduler::run_quota::QuotaUnit;
 use tidegate_scheduler::time::Millis;
 use tidegate_sim_base::Micros;
@@ -68,6 +70,10 @@ struct ClusterSimulation<'a> {
     drains: Vec<(Millis, ClientCommand)>,
     /// The pool of each job that was submitted.
     pools: Vec<Option<u16>>,
+    /// The core's pools for each pool of the scenario.
+    core_pools: Vec<Vec<PoolId>>,
+    /// Whether the core must know what has been spent, because an account has a monthly limit.
+    is_metered: bool,
     /// The number of jobs that can never start.
     misfits: u64,
     /// The number of runs that had ended at the last progress report.
@@ -138,7 +144,11 @@ impl<'a> ClusterSimulation<'a> {
         // Disable the planner's retention, because ended runs are dropped after each round instead.
         let limits = Limits { retained_runs: u64::MAX, retention: Millis::NEVER, ..Limits::default() };
         let longest = workload.jobs.iter().map(|job| job.runs.0 / 1000).max().unwrap_or(0);
+        let mut core_pools = vec![Vec::new(); scenario.pools.len()];
+        state.pools().for_each(|(id, pool)| core_pools[ledger.pool_numbers[&pool.settings.name]].push(id));
         Ok(ClusterSimulation {
+            core_pools,
+            is_metered: scenario.accounts.iter().any(|account| account.max_monthly_cost.is_some()),
             simulation: Simulation::from(IndexedFork::of(Fork::of_state(&state, limits)), ledger),
             counts: StateCounts::default(),
             choice: PoolChoice::of(scenario),
@@ -159,7 +169,8 @@ impl<'a> ClusterSimulation<'a> {
         loop {
             let next = self.coming.last().map_or(Millis::NEVER, |(at, _)| *at);
             let next = self.drains.last().map_or(next, |(at, _)| next.min(*at));
-            while self.simulation.step_until(next.min(end)).is_some() {
+            while let Some(events) = self.simulation.step_until(next.min(end)) {
+                self.begin_billing(&events);
                 self.count();
                 self.report_progress(watch)?;
                 if next == Millis::NEVER && end == Millis::NEVER && self.is_over() {
@@ -176,6 +187,23 @@ impl<'a> ClusterSimulation<'a> {
             self.submit_jobs(next);
             self.last_progress = next;
             self.count();
+        }
+    }
+
+    /// Tells the core that the provider has created the VMs which `events` request. Its meters cost time, so they run only
+    /// where a limit reads them.
+    fn begin_billing(&mut self, events: &[Event]) {
+        for event in events {
+            if let What::Node { node, change: NodeChange::Requested, .. } = event.what
+                && self.is_metered
+                && !self.simulation.outside().vms.is_refused(node)
+            {
+                self.simulation.observe(Observation::NodeCreated {
+                    node,
+                    vm: node.to_string(),
+                    ago: Millis(0),
+                });
+            }
         }
     }
 
@@ -228,7 +256,8 @@ impl<'a> ClusterSimulation<'a> {
                 continue;
             }
             let state = self.simulation.state();
-            let pool = state.pools().nth(number).filter(|_| gauge.jobs_waiting > 0);
+            let pools = self.core_pools[number].iter().filter_map(|id| Some((*id, state.pool(*id)?)));
+            let pool = pools.max_by_key(|(_, pool)| pool.open_runs).filter(|_| gauge.jobs_waiting > 0);
             let limit = pool.map(|(id, pool)| {
                 let is_held = self.simulation.present().waits_only_for_quota(id);
                 if is_held { Limit::Quota } else { find_binding_limit(state, id, pool, gauge, now) }
@@ -265,10 +294,12 @@ impl<'a> ClusterSimulation<'a> {
             };
             return ledger.vms.pools.iter().all(at_rest);
         }
-        if self.simulation.now().since(self.last_progress) > self.endurance {
+        // Jobs may wait for the next month.
+        let grace = if self.is_metered { STALL_TIMEOUT } else { Millis(0) };
+        if self.simulation.now().since(self.last_progress) > self.endurance.after(grace) {
             return true;
         }
-        self.simulation.now().since(ledger.last_change) > STALL_TIMEOUT
+        self.simulation.now().since(ledger.last_change) > STALL_TIMEOUT.after(grace)
             && ledger.open.values().all(|job| job.attempt.is_none())
     }
 

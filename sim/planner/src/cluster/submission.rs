@@ -1,5 +1,9 @@
 //! Chooses the pool of a job, and submits the job as its user did: the core learns nothing of its true run time.
 
+mod offers;
+
+use std::collections::BTreeSet;
+
 use tidegate_scheduler::State;
 use tidegate_scheduler::command::{ClientCommand, Scheduling, Submit};
 use tidegate_scheduler::gpu_model::{self, GpuMatch};
@@ -8,13 +12,13 @@ use tidegate_scheduler::job::JobSettings;
 use tidegate_scheduler::limits::agreed;
 use tidegate_scheduler::machine::GPU_LABEL;
 use tidegate_scheduler::policy::Gang;
-use tidegate_scheduler::resources::{Need, Resources};
+use tidegate_scheduler::resources::{Need, Resources, Tier, VmSize};
 use tidegate_scheduler::time::{Millis, WallMicros};
 
 use super::ledger::pool_name;
 use super::node_kinds::{EqualNodes, GpuWish, choose_gpus};
 use super::outcome::Misfit;
-use super::set_up::configure;
+use super::set_up::{build_vm_size, configure};
 use super::teams::Teams;
 use crate::scenario::{ElasticRange, PlannedPool, PricedSize, Scenario};
 use crate::workload::{Workload, WorkloadJob};
@@ -35,9 +39,14 @@ pub(super) struct PoolChoice<'a> {
 #[derive(Debug)]
 struct PoolLimit<'a> {
     plan: &'a PlannedPool,
+    size: &'a PricedSize,
+    /// The size as the core knows it.
+    vm_size: VmSize,
     kinds: Vec<EqualNodes<'a>>,
     /// The maximum number of VMs that the quota allows if no other pool has any.
     within_quota: u64,
+    /// The same for the limits of the account.
+    within_spending: u64,
 }
 
 impl<'a> PoolChoice<'a> {
@@ -45,7 +54,16 @@ impl<'a> PoolChoice<'a> {
         let limit = |plan: &'a PlannedPool| {
             let size = scenario.size(&plan.size)?;
             let within_quota = scenario.within_quota(plan, size).unwrap_or(u64::MAX);
-            Some(PoolLimit { plan, kinds: EqualNodes::group(scenario, plan), within_quota })
+            let account = scenario.find_account(plan);
+            Some(PoolLimit {
+                plan,
+                size,
+                vm_size: build_vm_size(scenario, plan, size),
+                kinds: EqualNodes::group(scenario, plan),
+                within_quota,
+                within_spending: account
+                    .map_or(u64::MAX, |account| account.count_vms(plan.hourly_price(size))),
+            })
         };
         let grace = scenario.checkpoints.as_ref().filter(|checkpoints| checkpoints.on_notice);
         // Ignore errors here. An invalid scenario is reported when its simulation is set up.
@@ -59,11 +77,15 @@ impl<'a> PoolChoice<'a> {
         }
     }
 
-    /// Returns the index of the first pool that is open to `job` and can hold it, or the reason why there is none.
+    /// Returns the index of the first pool that is open to `job` and can hold it, or the reason why there is none. For a
+    /// serverless job, that is its cheapest offer.
     pub(super) fn choose_pool(&self, job: &WorkloadJob) -> Result<usize, Misfit> {
         let job = &*self.scenario.scale_to_minimum(job);
         if job.instances > agreed::MEMBERS {
             return Err(Misfit::TooManyInstances);
+        }
+        if let Some(wish) = self.scenario.find_wish(job).filter(|_| self.scenario.is_serverless(job)) {
+            return self.list_offers(job, wish, wish.tier()).map(|offers| offers[0]);
         }
         let mut misfit = Misfit::TooLarge;
         for number in open_pools(self.scenario, job) {
@@ -110,15 +132,31 @@ impl<'a> PoolChoice<'a> {
         let mut submit = self.build_submit(number, job, pool);
         submit.scheduling.team = job.team.as_deref().map(|team| Teams::code(teams.number(team)));
         let pool = &self.pools[pool];
-        if !self.needs_owners && !pool.plan.has_machines() && job.range.is_none() {
-            return ClientCommand::Submit(Box::new(submit));
+        if self.needs_owners || pool.plan.has_machines() || job.range.is_some() {
+            let (mut settings, wish) = (build_settings(job, pool.plan), pool.choose_gpus(job));
+            settings.owner = Some(teams.encode_user(job.user.as_deref()));
+            settings.require.extend(wish.model.map(|model| (GPU_LABEL.to_owned(), model.to_owned())));
+            settings.gpus.min_memory_mib = wish.memory_mib;
+            settings.crosses_bookings = self.scenario.crosses_bookings;
+            submit.settings = settings;
         }
-        let (mut settings, wish) = (build_settings(job, pool.plan), pool.choose_gpus(job));
-        settings.owner = Some(teams.encode_user(job.user.as_deref()));
-        settings.require.extend(wish.model.map(|model| (GPU_LABEL.to_owned(), model.to_owned())));
-        settings.gpus.min_memory_mib = wish.memory_mib;
-        settings.crosses_bookings = self.scenario.crosses_bookings;
-        ClientCommand::Submit(Box::new(Submit { settings, ..submit }))
+
+        let wish = self.scenario.find_wish(job);
+        if self.scenario.resumes || wish.is_some_and(|wish| wish.resumes) {
+            submit.settings.resumes = Some(true);
+        }
+        if let Some(wish) = wish {
+            if let Some((expected, deadline)) = wish.find_deadline(job) {
+                (submit.scheduling.expected_time, submit.scheduling.deadline) =
+                    (Some(expected), Some(deadline));
+            }
+            submit.scheduling.dedicated_after = wish.dedicated_after;
+            submit.settings.dedicated_after_time = wish.dedicated_after_time;
+            if self.scenario.is_serverless(job) {
+                self.add_offers(&mut submit, job, wish);
+            }
+        }
+        ClientCommand::Submit(Box::new(submit))
     }
 
     fn build_submit(&self, number: u32, job: &WorkloadJob, pool: usize) -> Submit {
@@ -184,6 +222,8 @@ impl<'a> PoolLimit<'a> {
             Err(Misfit::TooManyAtOnce)
         } else if instances.div_ceil(max_on_one) > self.within_quota {
             Err(Misfit::BeyondQuota)
+        } else if instances.div_ceil(max_on_one) > self.within_spending {
+            Err(Misfit::BeyondSpending)
         } else {
             Ok(())
         }
@@ -194,6 +234,32 @@ impl<'a> PoolLimit<'a> {
 pub fn misfits(scenario: &Scenario, jobs: &[WorkloadJob]) -> Vec<Option<Misfit>> {
     let choice = PoolChoice::of(scenario);
     jobs.iter().map(|job| choice.choose_pool(job).err()).collect()
+}
+
+/// Returns the indices of the pools to which `jobs` are first submitted.
+pub(crate) fn list_first_pools(scenario: &Scenario, jobs: &[WorkloadJob]) -> BTreeSet<usize> {
+    let choice = PoolChoice::of(scenario);
+    jobs.iter().filter_map(|job| choice.choose_pool(job).ok()).collect()
+}
+
+/// Returns the indices of the pools and offers that any of `jobs` may be submitted to.
+pub fn list_usable_pools(scenario: &Scenario, jobs: &[WorkloadJob]) -> BTreeSet<usize> {
+    let choice = PoolChoice::of(scenario);
+    let mut usable = BTreeSet::new();
+    let mut shapes = BTreeSet::new();
+    for job in jobs {
+        let shape = (job.needs, job.instances, job.whole_node, &job.gpu_model, &job.team, &job.pool);
+        if job.rental.is_none() && !shapes.insert(shape) {
+            continue;
+        }
+        usable.extend(choice.choose_pool(job));
+        if let Some(wish) = scenario.find_wish(job).filter(|_| scenario.is_serverless(job)) {
+            for tier in [wish.tier(), Tier::Dedicated] {
+                usable.extend(choice.list_offers(job, wish, tier).unwrap_or_default());
+            }
+        }
+    }
+    usable
 }
 
 /// Returns the indices of the pools that are open to `job`: the pool that the job names, or else the pools of its team,

@@ -10,7 +10,7 @@ use tidegate_scheduler::time::Millis;
 
 use super::costs::{HeldResources, TeamUse};
 use super::gauge::{PoolGauge, VmUse};
-use super::provider::PoolProviderModel;
+use super::provider::{PoolProviderModel, VmSite};
 use super::waits::WaitsByLimit;
 use crate::scenario::{PlannedPool, PricedSize, Scenario};
 
@@ -20,7 +20,7 @@ pub(super) struct PoolLedger<'a> {
     pub(super) plan: &'a PlannedPool,
     pub(super) size: &'a PricedSize,
     pub(super) gauge: PoolGauge,
-    provider: PoolProviderModel<'a>,
+    pub(super) provider: PoolProviderModel<'a>,
     requested: u64,
     pub(super) refused: u64,
     pub(super) evictions: u64,
@@ -62,8 +62,7 @@ struct SimulatedVm {
     /// The time at which the VM became ready, or `None` if it is not ready yet or a job has started on it.
     fresh: Option<Millis>,
     was_notified: bool,
-    /// The VM's place in the provider's availability trace, if the pool has a trace.
-    place: Option<u32>,
+    site: VmSite,
 }
 
 impl SimulatedVm {
@@ -165,7 +164,7 @@ impl<'a> Vms<'a> {
         pool.gauge.change(now, before, after);
         if before.is_some() && after.is_none() {
             pool.billed += now.since(vm.requested).0;
-            pool.provider.give_back(vm.place.take());
+            pool.provider.give_back(std::mem::take(&mut vm.site));
             self.count_quota(number, false);
         }
     }
@@ -174,9 +173,9 @@ impl<'a> Vms<'a> {
     pub(super) fn request(&mut self, id: NodeId, pool: usize, capacity: Option<Resources>, now: Millis) {
         let ledger = &mut self.pools[pool];
         ledger.gauge.advance(now);
-        let place = ledger.provider.request(now);
-        let phase = if place.is_ok() { VmPhase::Booting } else { VmPhase::Refused };
-        ledger.refused += u64::from(place.is_err());
+        let site = ledger.provider.request(now);
+        let phase = if site.is_ok() { VmPhase::Booting } else { VmPhase::Refused };
+        ledger.refused += u64::from(site.is_err());
         let vm = SimulatedVm {
             pool,
             number: ledger.requested,
@@ -187,7 +186,7 @@ impl<'a> Vms<'a> {
             waits: ledger.gauge.waits,
             fresh: None,
             was_notified: false,
-            place: place.ok().flatten(),
+            site: site.unwrap_or_default(),
         };
         ledger.requested += 1;
         ledger.gauge.change(now, None, vm.current_use());
@@ -207,8 +206,10 @@ impl<'a> Vms<'a> {
             }),
             NodeChange::Stays | NodeChange::Resumed => self.update(id, now, |vm| vm.phase = VmPhase::Ready),
             NodeChange::Evicted { notice_ms } => {
-                let is_new = self.vms.get(&id).is_some_and(|vm| !vm.was_notified);
-                self.pools[pool].evictions += u64::from(is_new);
+                if let Some(vm) = self.vms.get(&id).filter(|vm| !vm.was_notified) {
+                    self.pools[pool].evictions += 1;
+                    self.pools[pool].provider.record_eviction(vm.site, now);
+                }
                 let phase = if *notice_ms == 0 { VmPhase::Taken } else { VmPhase::Leaving };
                 self.update(id, now, |vm| {
                     vm.phase = phase;
@@ -244,6 +245,11 @@ impl<'a> Vms<'a> {
         booted
     }
 
+    /// Returns the index of the pool of VM `id`.
+    pub(super) fn find_pool(&self, id: NodeId) -> Option<usize> {
+        Some(self.vms.get(&id)?.pool)
+    }
+
     /// Returns the resources of node `id` in `pool`.
     pub(super) fn find_capacity(&self, id: NodeId, pool: usize) -> Resources {
         self.vms.get(&id).and_then(|vm| vm.capacity).unwrap_or(self.pools[pool].size.capacity)
@@ -266,7 +272,7 @@ impl<'a> Vms<'a> {
 
     pub(super) fn sample_loss(&mut self, id: NodeId, now: Millis) -> Option<(Millis, NodeLoss)> {
         let vm = self.vms.get(&id)?;
-        self.pools[vm.pool].provider.sample_loss(vm.number, vm.place, now)
+        self.pools[vm.pool].provider.sample_loss(vm.number, vm.site, now)
     }
 
     pub(super) fn release_delay(&self, id: NodeId) -> Millis {

@@ -3,9 +3,9 @@
 use serde::Serialize;
 
 use super::findings::band;
-use super::measure::{SimulationFigures, pick};
+use super::measure::{SimulationFigures, to_seconds};
 use super::simulations::{Simulations, TargetSet, limit};
-use super::target::{JobsOf, Statistic, Target};
+use super::target::{JobsOf, Target};
 use crate::cluster::{Limit, UnpaidWork};
 use crate::outcome::{Measured, Waits};
 use crate::scenario::Scenario;
@@ -95,9 +95,9 @@ pub(super) fn choice_figures(
         unpaid_work,
         seeds: figures.len() as u32,
         met: figures.iter().filter(is_met).count() as u32,
-        p90_wait: times(|(waits, _)| pick(waits, Statistic::P90)),
+        p90_wait: times(|(waits, _)| to_seconds(waits.p90)),
         mean_wait: times(|(waits, _)| waits.mean),
-        p90_delay: times(|(_, delays)| pick(delays, Statistic::P90)),
+        p90_delay: times(|(_, delays)| to_seconds(delays.p90)),
         asked: collect_requested(simulations, scenario, pools, &[targets, of_question].concat()),
         cost: costs.map(|costs| SeedBand { at_least: unpaid_work.is_much(), ..band(costs.into_iter()) }),
         nodes_needed: rate::nodes_needed(scenario, subject.window, |pool| {

@@ -20,7 +20,7 @@ pub struct Form {
 pub const FORMS: &[Form] = &[
     Form {
         example: "what should we buy",
-        answer: "the cheapest VM sizes, pools and mix of owned, reserved, on-demand and low-priority nodes for p90 wait < 1h; add `, mean wait < 10min` for a target of your own",
+        answer: "the cheapest VM sizes, pools and mix of owned, reserved, on-demand and low-priority nodes for p90 wait < 1h and weighted wait < 1h; add `, mean wait < 10min` for a target of your own",
     },
     Form {
         example: "p90 wait < 1h",

@@ -126,7 +126,7 @@ fn advise_purchase(answer: &Answer, purchase: &Purchase, targets: &[Target]) -> 
                 other.what,
                 other.format_price()
             ),
-            None => "No purchase that was tried helps runs of every size.".to_owned(),
+            None => describe_best_for_work(answer),
         });
     }
     if let left_out @ 1.. = answer.never_start.iter().map(|never| never.jobs).sum::<u64>() {
@@ -135,6 +135,23 @@ fn advise_purchase(answer: &Answer, purchase: &Purchase, targets: &[Target]) -> 
         ));
     }
     Headline { sentence, details }
+}
+
+/// Names the purchase after which the work waits least, for an answer in which every purchase leaves some runs waiting.
+fn describe_best_for_work(answer: &Answer) -> String {
+    let weighted =
+        answer.purchases.iter().filter_map(|purchase| Some((purchase, purchase.figures.waits.as_ref()?)));
+    let best = weighted.min_by(|(_, one), (_, other)| one.weighted_mean.total_cmp(&other.weighted_mean));
+    let advice = best.map(|(purchase, waits)| {
+        format!(
+            " Weighted by {} hours, the mean wait is shortest with {} for {} a month: {}.",
+            waits.unit,
+            purchase.what,
+            purchase.format_price(),
+            span(waits.weighted_mean)
+        )
+    });
+    format!("Every purchase that was tried leaves some runs waiting.{}", advice.unwrap_or_default())
 }
 
 /// Builds the headline of an answer that is about its best choice, or about the closest one if there is none.
@@ -306,6 +323,7 @@ fn promise(best: &Choice) -> String {
     };
     match statistic {
         Statistic::Mean => format!("{runs} {verb} on average"),
+        Statistic::Weighted => format!("{runs} {verb} on average, weighted by their work"),
         Statistic::P50 => format!("half of the {runs} {verb}"),
         Statistic::P90 => format!("nine of ten {runs} {verb}"),
         Statistic::P95 => format!("95 of 100 {runs} {verb}"),

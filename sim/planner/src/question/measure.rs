@@ -7,7 +7,7 @@ use super::subject::{Group, Subject};
 use super::target::{JobsOf, Statistic, Target, TargetLimit};
 use crate::cluster::{ClusterOutcome, Fate, Limit, SimulatedJob, UnpaidWork};
 use crate::outcome::{Figures, JobOutcome, Measured, Sample, Span, Waits};
-use crate::summary::wait_profile::{JobWait, WaitProfile, find_first_wait};
+use crate::summary::wait_profile::{JobWait, WaitProfile, find_first_wait, find_weighted_mean};
 use crate::workload::WorkloadJob;
 use tidegate_sim_base::Micros;
 
@@ -50,6 +50,8 @@ struct Times {
     final_: Waits,
     /// The statistics if jobs that are still waiting count with their wait until the end of the simulation.
     so_far: Waits,
+    /// The same for the mean that is weighted by work, in seconds.
+    weighted: f64,
     /// Whether few enough jobs are still waiting for the mean to count as known.
     has_mean: bool,
 }
@@ -65,12 +67,27 @@ struct Observed {
 impl Times {
     /// Returns the value of `statistic` in seconds, or infinity if too many jobs are still waiting.
     fn statistic(&self, statistic: Statistic) -> f64 {
-        match (statistic, pick(&self.final_, statistic).value) {
-            (Statistic::Mean, _) if self.has_mean => self.so_far.mean.value,
-            (Statistic::Mean, _) => f64::INFINITY,
+        match (statistic, self.pick(&self.final_, statistic).value) {
+            (Statistic::Mean | Statistic::Weighted, _) if self.has_mean => {
+                self.pick(&self.so_far, statistic).value
+            }
+            (Statistic::Mean | Statistic::Weighted, _) => f64::INFINITY,
             (_, time) if time >= ENDLESS.0 as f64 / 1e6 => f64::INFINITY,
             (_, time) => time,
         }
+    }
+
+    /// Returns the value of `statistic` in `times`, in seconds.
+    fn pick(&self, times: &Waits, statistic: Statistic) -> Measured<f64> {
+        to_seconds(match statistic {
+            Statistic::Mean => return times.mean,
+            Statistic::Weighted => return Measured { value: self.weighted, ..times.mean },
+            Statistic::P50 => times.p50,
+            Statistic::P90 => times.p90,
+            Statistic::P95 => times.p95,
+            Statistic::P99 => times.p99,
+            Statistic::Worst => times.worst,
+        })
     }
 }
 
@@ -162,7 +179,8 @@ impl SimulationFigures {
             TargetLimit::Delay { statistic, .. } => (&self.delays, statistic),
             TargetLimit::Cost { .. } => return None,
         };
-        Some(pick(&times.get(&(pool, subject.team_number(&target.jobs)))?.so_far, statistic))
+        let times = times.get(&(pool, subject.team_number(&target.jobs)))?;
+        Some(times.pick(&times.so_far, statistic))
     }
 
     /// Returns the waits and the delays of all jobs, or of the jobs of `team`, counted up to the end of the simulation.
@@ -178,16 +196,7 @@ impl SimulationFigures {
     }
 }
 
-/// Returns the value of `statistic` in `times`, in seconds.
-pub(super) fn pick(times: &Waits, statistic: Statistic) -> Measured<f64> {
-    let time = match statistic {
-        Statistic::Mean => return times.mean,
-        Statistic::P50 => times.p50,
-        Statistic::P90 => times.p90,
-        Statistic::P95 => times.p95,
-        Statistic::P99 => times.p99,
-        Statistic::Worst => times.worst,
-    };
+pub(super) fn to_seconds(time: Measured<Micros>) -> Measured<f64> {
     Measured { value: time.value.0 as f64 / 1e6, at_least: time.at_least }
 }
 
@@ -222,12 +231,25 @@ fn times(
         });
         Figures::by_group(samples, Span { warm_up: Micros(0), end: ENDLESS })
     };
+    let mut members: BTreeMap<Group, Vec<JobWait<'_>>> = BTreeMap::new();
+    for one in jobs {
+        for group in subject.groups(one.number) {
+            let job = &subject.workload.jobs[one.number];
+            members.entry(group).or_default().push(JobWait {
+                job,
+                wait: time(one),
+                has_started: one.has_started,
+            });
+        }
+    }
+
     let so_far = grouped(false);
     let final_ = grouped(true);
     let both = so_far.into_iter().zip(final_.into_values());
     let times = both.map(|((group, so_far), final_)| {
         let has_mean = so_far.still_waiting * 100 <= so_far.jobs * MAX_WAITING;
-        (group, Times { final_: final_.wait, so_far: so_far.wait, has_mean })
+        let weighted = members.get(&group).map_or(0.0, |waits| find_weighted_mean(waits));
+        (group, Times { final_: final_.wait, so_far: so_far.wait, weighted, has_mean })
     });
     times.collect()
 }

@@ -112,7 +112,7 @@ fn read_part(part: &str) -> Result<Part, &'static str> {
         ["cost", "<", amount] => parse_cost(amount)?,
         [statistic, measure @ ("wait" | "delay"), "<", below] => {
             let known = Statistic::ALL.iter().find(|(_, name)| name == statistic);
-            let (statistic, _) = *known.ok_or("begin with median, p90, p95, p99, worst or mean")?;
+            let (statistic, _) = *known.ok_or("begin with median, p90, p95, p99, worst, mean or weighted")?;
             let below = duration::read(below).ok_or("write the time like 90s, 10min, 1.5 hours or 2d")?;
             match *measure {
                 "wait" => TargetLimit::Wait { statistic, below },

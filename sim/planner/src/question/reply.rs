@@ -27,11 +27,14 @@ use crate::workload::generate::GeneratorError;
 use tidegate_scheduler::sorting::CompactSort;
 use tidegate_sim_base::Micros;
 
-/// The target that is used if a question about what to buy names none.
-pub(super) const DEFAULT_TARGET: Target = Target {
-    limit: TargetLimit::Wait { statistic: Statistic::P90, below: Micros::seconds(3600) },
-    jobs: JobsOf::All,
-};
+/// The targets that are used if a question about what to buy names none. Most runs are small, so a percentile alone can be
+/// met while most of the work waits, and the weighted mean alone while most runs do.
+pub(super) const DEFAULT_TARGETS: [Target; 2] =
+    [within_an_hour(Statistic::P90), within_an_hour(Statistic::Weighted)];
+
+const fn within_an_hour(statistic: Statistic) -> Target {
+    Target { limit: TargetLimit::Wait { statistic, below: Micros::seconds(3600) }, jobs: JobsOf::All }
+}
 
 /// Why a question cannot be answered at all.
 #[derive(Clone, Debug, PartialEq, thiserror::Error)]
@@ -132,7 +135,7 @@ pub fn answer(question: &Question, inquiry: &Inquiry<'_>) -> Result<Answer, Ques
 /// Returns the targets that `question` names or implies.
 fn list_targets(question: &Question) -> Vec<Target> {
     if question.kind == QuestionKind::Buy && question.targets.is_empty() {
-        vec![DEFAULT_TARGET]
+        DEFAULT_TARGETS.to_vec()
     } else {
         question.targets.clone()
     }
@@ -232,8 +235,9 @@ impl<'a> QuestionSearch<'a> {
         let targets = list_targets(question);
         let mut notes = Vec::new();
         if targets != question.targets {
+            let [of_runs, of_work] = DEFAULT_TARGETS;
             notes.push(format!(
-                "The target is {DEFAULT_TARGET}; `{question}, p95 wait < 10min` names another."
+                "The target is {of_runs}, {of_work}; `{question}, p95 wait < 10min` names another."
             ));
         }
         let mut buys =

@@ -42,6 +42,8 @@ pub enum JobsOf {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Statistic {
     Mean,
+    /// The mean in which each job counts with its GPU hours, or with its vCPU or node hours if no job has GPUs.
+    Weighted,
     P50,
     P90,
     P95,
@@ -54,8 +56,8 @@ impl Target {
         matches!(self.limit, TargetLimit::Cost { .. })
     }
 
-    /// Returns `true` if jobs that wait at least as long as `waits` miss the target. Always returns `false` for a cost
-    /// target.
+    /// Returns `true` if jobs that wait at least as long as `waits` miss the target. Always returns `false` for a target
+    /// on which the waits alone do not decide.
     pub(super) fn is_missed_by(&self, waits: impl Iterator<Item = Micros>) -> bool {
         let (TargetLimit::Wait { statistic, below } | TargetLimit::Delay { statistic, below }) = self.limit
         else {
@@ -71,6 +73,7 @@ impl Target {
         }
         let percent = match statistic {
             Statistic::Mean => return jobs > 0 && sum >= jobs * u128::from(below.0),
+            Statistic::Weighted => return false,
             Statistic::P50 => 50,
             Statistic::P90 => 90,
             Statistic::P95 => 95,
@@ -83,8 +86,9 @@ impl Target {
 
 impl Statistic {
     /// The accepted names of each statistic. The first name of a statistic is used for output.
-    pub(super) const ALL: [(Statistic, &str); 11] = [
+    pub(super) const ALL: [(Statistic, &str); 12] = [
         (Statistic::Mean, "mean"),
+        (Statistic::Weighted, "weighted"),
         (Statistic::P50, "p50"),
         (Statistic::P90, "p90"),
         (Statistic::P95, "p95"),

@@ -44,6 +44,7 @@ pub fn page(report: &PlanReport) -> String {
     page.push_str(&render_figures("Interruptions", &interrupted, &Figure::OF_INTERRUPTIONS));
     page.push_str(&render_figures("Elastic runs", &elastic, &Figure::OF_ELASTIC_JOBS));
     page.push_str(&costs::by_reason(report));
+    page.push_str(&costs::by_offer(report));
     page.push_str(&charts::supply(report));
     page.push_str(&charts::waits_by_limit(report));
     page.push_str(&steps(report));

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use serde::Serialize;
+use tidegate_scheduler::sorting::CompactSort;
 use tidegate_scheduler::time::WallMicros;
 use time::OffsetDateTime;
 use time::format_description::well_known::Rfc3339;
@@ -114,6 +115,9 @@ pub struct PlanPart {
     /// Whether all nodes exist already, and so cost nothing more.
     #[serde(skip)]
     pub(super) is_paid_for: bool,
+    /// The names of the pools that are offers for serverless jobs.
+    #[serde(skip)]
+    offers: Vec<String>,
     #[serde(skip)]
     pub reference: Option<Policy>,
     /// The date of the first moment of `supply`, in microseconds since 1970.
@@ -169,6 +173,14 @@ impl PlanPart {
         let seeds = seeds.filter(|seed| is_middle(seed, Figure::CostPerWeek));
         let middle_seed =
             seeds.max_by_key(|seed| is_middle(seed, Figure::VmHours)).cloned().unwrap_or_default();
+        let offers = Vec::from_iter(
+            case.scenario.pools.iter().filter(|pool| pool.is_offer).map(|pool| pool.name.clone()),
+        );
+        let is_unused = |(group, figures): &(Group, BTreeMap<Figure, SeedBand>)| {
+            matches!(group, Group::Pool(name) if offers.iter().any(|offer| **offer == **name))
+                && !figures.contains_key(&Figure::Jobs)
+                && figures.get(&Figure::VmHours).is_none_or(|hours| hours.p95 == 0.0)
+        };
         PlanPart {
             middle_seed,
             is_paid_for: case.scenario.is_paid_for(),
@@ -179,7 +191,8 @@ impl PlanPart {
             name: case.name.clone(),
             played_by: case.by.to_string(),
             knows_the_future: matches!(case.by, SimulatedBy::Reference(policy) if Policy::sees_run_times(policy)),
-            groups: bands.into_iter().map(group).collect(),
+            groups: bands.into_iter().filter(|group| !is_unused(group)).map(group).collect(),
+            offers,
             supply: simulated.supply.clone(),
             reference: match case.by {
                 SimulatedBy::Reference(policy) => Some(policy),
@@ -187,6 +200,16 @@ impl PlanPart {
             },
             begins,
         }
+    }
+
+    /// Lists the offers of which serverless jobs had VMs, the most expensive first.
+    pub fn list_offers(&self) -> Vec<&GroupPart> {
+        let read = |part: &GroupPart, figure| part.figures.get(&figure).map_or(0.0, |band| band.p50);
+        let mut offers = Vec::from_iter(
+            self.groups.iter().filter(|part| part.kind == "pool" && self.offers.contains(&part.name)),
+        );
+        offers.compact_sort_by(|one, other| read(other, Figure::Cost).total_cmp(&read(one, Figure::Cost)));
+        offers
     }
 
     /// Returns the plan's name for headings, followed by the name of the reference policy if one produced the figures.

@@ -1,13 +1,15 @@
 //! Summarises a plan in sentences: its nodes and cost, whether it keeps up with the jobs, and which limit causes the
 //! waits.
 
+use std::collections::BTreeSet;
+
 use serde::Serialize;
 use tidegate_scheduler::resources::Tier;
 
 use super::text::{number, span, value};
 use crate::cluster::{CostWindow, Limit};
 use crate::question::headline::waits::WaitReview;
-use crate::scenario::{PlannedPool, PlannedQuota, Scenario};
+use crate::scenario::{PlannedAccount, PlannedPool, PlannedQuota, Scenario};
 use crate::summary::{Bands, Figure, Group, Unit, WaitProfile, rate};
 
 /// The maximum number of node kinds that are listed. A plan with more is described only by a count.
@@ -97,16 +99,35 @@ impl<'a> JudgedPlan<'a> {
         };
         let never = all(Figure::NeverFit).filter(|never| never.p50 > 0.0);
         let never = never.map(|never| format!("; {} can never start", number(never.p50)));
+        let missed = all(Figure::MissedDeadlines).filter(|missed| missed.p50 > 0.0);
+        let missed = missed.map(|missed| format!("; {} miss their deadline", number(missed.p50)));
         format!(
-            "{}, {cost}{}; {wait}{}.",
+            "{}, {cost}{}; {wait}{}{}.",
             self.nodes(),
             rate::if_they_go_on(needed),
-            never.unwrap_or_default()
+            never.unwrap_or_default(),
+            missed.unwrap_or_default()
         )
     }
 
     fn nodes(&self) -> String {
-        let pools = &self.scenario.pools;
+        let (offers, pools): (Vec<_>, Vec<_>) = self.scenario.pools.iter().partition(|pool| pool.is_offer);
+        let rented = offers.iter().filter(|pool| self.pool_figure(pool, Figure::VmHours) > 0.0);
+        let sizes =
+            Vec::from_iter(BTreeSet::from_iter(rented.map(|pool| pool.size.trim_start_matches("Standard_"))));
+        let serverless = match sizes.len() {
+            0 => String::new(),
+            1..=MAX_KINDS => format!(" of size {}", sizes.join(" and ")),
+            count => format!(" of {count} sizes"),
+        };
+        match (offers.is_empty(), pools.is_empty()) {
+            (true, _) => self.describe_pools(&pools),
+            (false, true) => format!("Serverless VMs{serverless}"),
+            (false, false) => format!("{} and serverless VMs{serverless}", self.describe_pools(&pools)),
+        }
+    }
+
+    fn describe_pools(&self, pools: &[&PlannedPool]) -> String {
         let mut kinds: Vec<(String, u64)> = Vec::new();
         for pool in pools {
             let tier = if pool.tier == Tier::LowPriority { "low-priority " } else { "" };
@@ -130,6 +151,7 @@ impl<'a> JudgedPlan<'a> {
     fn describe_unpriced(&self) -> String {
         let is_unpriced = |pool: &&PlannedPool| {
             self.scenario.size(&pool.size).and_then(|size| pool.hourly_price(size)).is_none()
+                && (!pool.is_offer || self.pool_figure(pool, Figure::VmHours) > 0.0)
         };
         let mut sizes: Vec<&str> =
             self.scenario.pools.iter().filter(is_unpriced).map(|pool| &*pool.size).collect();
@@ -168,12 +190,22 @@ impl<'a> JudgedPlan<'a> {
         let nodes = format!("its limit of {} nodes (`max_instances`)", number(pool.max_nodes.into()));
         let nodes = nodes.replace(" 1 nodes", " 1 node");
         let nodes = if pool.is_paid { nodes.replace(" (`max_instances`)", "") } else { nodes };
+        let nodes =
+            if pool.is_offer { "the VMs that its quota and its limits allow".to_owned() } else { nodes };
         let what = match (limit, self.full_quota(pool)) {
+            (Limit::Quota, None)
+                if self.scenario.find_account(pool).is_some_and(PlannedAccount::has_limits) =>
+            {
+                "`max_vms` or a limit on cost, or else a quota that it shares with others".to_owned()
+            }
             (Limit::Quota, None) if !self.scenario.run_quotas.is_empty() => "the quota of runs".to_owned(),
             (Limit::Quota, quota) => quota.unwrap_or_else(|| "a quota that it shares with others".to_owned()),
             (Limit::Capacity, None) => nodes,
             (Limit::Capacity, Some(quota)) => format!("{nodes}, and with it {quota}"),
             (Limit::Stock, _) => "the provider, which has no VM to give".to_owned(),
+            (Limit::Boot, _) if pool.is_offer => {
+                "the boot of its VMs, which a longer idle time would spare".to_owned()
+            }
             (Limit::Boot, _) => {
                 "the boot of its VMs, which `min_instances` or a longer idle time would spare".to_owned()
             }

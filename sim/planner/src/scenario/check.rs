@@ -8,10 +8,11 @@ use tidegate_scheduler::limits::agreed;
 use tidegate_scheduler::run_quota::QuotaUnit;
 use tidegate_scheduler::time::Millis;
 
-use super::market::{Evictions, Spread};
+use super::market::{Evictions, Spread, StockOuts};
 use super::{PlannedPool, PricedSize, Scenario};
 
 mod machines;
+mod serverless;
 
 /// The maximum duration in a scenario: ten years.
 const LONGEST: Millis = Millis::seconds(10 * 366 * 24 * 3600);
@@ -20,6 +21,7 @@ const SHORTEST: Millis = Millis::seconds(1);
 /// The coarsest allowed resolution. With a coarser one, simulated waits would be meaningless.
 const COARSEST: Millis = Millis::seconds(60);
 const MAX_POOLS: usize = 1000;
+const MAX_OFFERS: usize = 10_000;
 const MAX_SEEDS: u32 = 10_000;
 /// The maximum price, in millionths of a dollar per hour: a million dollars an hour.
 const MAX_PRICE: u64 = 1_000_000_000_000;
@@ -81,8 +83,12 @@ impl Scenario {
     pub fn check(&self) -> Checked {
         unique("sizes", self.sizes.iter().map(|size| &size.name))?;
         unique("pools", self.pools.iter().map(|pool| &pool.name))?;
-        if self.pools.is_empty() || self.pools.len() > MAX_POOLS {
-            let reason = format!("has {} pools; give 1 to {MAX_POOLS}", self.pools.len());
+        let offers = self.pools.iter().filter(|pool| pool.is_offer).count();
+        if offers > MAX_OFFERS {
+            return refuse("serverless.sizes", format!("has {offers} offers; give at most {MAX_OFFERS}"));
+        }
+        if self.pools.is_empty() || self.pools.len() - offers > MAX_POOLS {
+            let reason = format!("has {} pools; give 1 to {MAX_POOLS}", self.pools.len() - offers);
             return refuse("pools", reason);
         }
         for (at, size) in self.sizes.iter().enumerate() {
@@ -91,6 +97,7 @@ impl Scenario {
         for (at, pool) in self.pools.iter().enumerate() {
             self.check_pool(&format!("pools[{at}]"), pool)?;
         }
+        self.check_serverless()?;
         self.check_sharing()?;
         self.check_run_quotas()?;
         self.check_bookings()?;
@@ -143,16 +150,12 @@ impl Scenario {
             time(format!("{field}.{name}"), span)?;
         }
         pool.breaks_after.map_or(Ok(()), |after| mean(format!("{field}.breaks_after"), after))?;
-        if let Some(stock_outs) = pool.stock_outs {
-            mean(format!("{field}.stock_outs.every"), stock_outs.every)?;
-            mean(format!("{field}.stock_outs.lasts"), stock_outs.lasts)?;
-        }
-        let of_trace = |evictions: &&Evictions| matches!(evictions, Evictions::Trace { .. });
-        if pool.evictions.iter().filter(of_trace).count() > 1 {
-            return refuse(format!("{field}.evictions"), "has two traces; keep one");
-        }
-        let mut evictions = pool.evictions.iter().enumerate();
-        evictions.try_for_each(|(at, one)| check_evictions(&format!("{field}.evictions[{at}]"), one))
+        check_market(field, pool.stock_outs, &pool.evictions)?;
+        unique(&format!("{field}.zones"), pool.zones.iter().map(|zone| &zone.name))?;
+        let mut zones = pool.zones.iter().enumerate();
+        zones.try_for_each(|(at, zone)| {
+            check_market(&format!("{field}.zones[{at}]"), zone.stock_outs, &zone.evictions)
+        })
     }
 
     fn check_run_quotas(&self) -> Checked {
@@ -236,6 +239,19 @@ fn check_spread(field: &str, Spread(times): &Spread) -> Checked {
         return refuse(field, "gives no spread; list times from the shortest to the longest");
     }
     times.iter().enumerate().try_for_each(|(at, span)| time(format!("{field}[{at}]"), *span))
+}
+
+fn check_market(field: &str, stock_outs: Option<StockOuts>, evictions: &[Evictions]) -> Checked {
+    if let Some(stock_outs) = stock_outs {
+        mean(format!("{field}.stock_outs.every"), stock_outs.every)?;
+        mean(format!("{field}.stock_outs.lasts"), stock_outs.lasts)?;
+    }
+    let of_trace = |evictions: &&Evictions| matches!(evictions, Evictions::Trace { .. });
+    if evictions.iter().filter(of_trace).count() > 1 {
+        return refuse(format!("{field}.evictions"), "has two traces; keep one");
+    }
+    let mut evictions = evictions.iter().enumerate();
+    evictions.try_for_each(|(at, one)| check_evictions(&format!("{field}.evictions[{at}]"), one))
 }
 
 fn check_evictions(field: &str, evictions: &Evictions) -> Checked {

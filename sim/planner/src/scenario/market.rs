@@ -26,6 +26,20 @@ pub struct StockOuts {
     pub lasts: Millis,
 }
 
+/// A zone with stock and evictions of its own.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct PlannedZone {
+    /// The zone's name, which must be unique in its pool. Required.
+    pub name: String,
+    /// The periods in which the zone is out of stock. If `None`, VMs are always available.
+    #[serde(default)]
+    pub stock_outs: Option<StockOuts>,
+    /// The models by which the zone evicts VMs.
+    #[serde(default)]
+    pub evictions: Vec<Evictions>,
+}
+
 /// A model of how a provider evicts VMs.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case", deny_unknown_fields)]

@@ -10,7 +10,7 @@ use tidegate_scheduler::resources::{Resources, Tier};
 use tidegate_scheduler::time::Millis;
 
 use super::machines::PlannedMachine;
-use super::market::{Evictions, Spread, StockOuts};
+use super::market::{Evictions, PlannedZone, Spread, StockOuts};
 use crate::workload::WorkloadJob;
 
 /// A VM size with its prices per hour, in millionths of a dollar. A price includes disks that are always rented with a VM.
@@ -61,6 +61,9 @@ pub struct PlannedPool {
     /// `max_nodes` of them, and any further nodes are of `size`. If empty, all nodes are identical.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub machines: Vec<PlannedMachine>,
+    /// Whether the pool holds the VMs of an offer for serverless jobs. Defaults to `false`.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_offer: bool,
     /// The tier of the pool's VMs. Defaults to dedicated.
     #[serde(default = "dedicated")]
     pub tier: Tier,
@@ -105,6 +108,10 @@ pub struct PlannedPool {
     /// empty, no VM is evicted.
     #[serde(default)]
     pub evictions: Vec<Evictions>,
+    /// The zones in order of preference. The pool's own `stock_outs` and `evictions` apply in all of them. If empty, there
+    /// is only one zone.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub zones: Vec<PlannedZone>,
     /// The notice that a VM gets before its eviction. Defaults to 0, in which case the VM's jobs save nothing.
     #[serde(default)]
     pub notice: Millis,
@@ -167,6 +174,7 @@ impl PlannedPool {
             name: name.into(),
             size: size.into(),
             machines: Vec::new(),
+            is_offer: false,
             tier: dedicated(),
             region: String::new(),
             team: None,
@@ -181,6 +189,7 @@ impl PlannedPool {
             release: five_seconds(),
             stock_outs: None,
             evictions: Vec::new(),
+            zones: Vec::new(),
             notice: Millis(0),
             breaks_after: None,
             commitment: None,

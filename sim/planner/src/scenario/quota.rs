@@ -53,11 +53,15 @@ impl PlannedQuota {
 
     /// Returns `true` if the VMs of `pool`, which have `size`, count against this quota.
     pub fn counts(&self, pool: &PlannedPool, size: &PricedSize) -> bool {
+        self.covers(pool, size) && self.team.as_ref().is_none_or(|team| Some(team) == pool.team.as_ref())
+    }
+
+    /// Returns `true` if those VMs count against this quota when they are rented for its team.
+    pub(crate) fn covers(&self, pool: &PlannedPool, size: &PricedSize) -> bool {
         !pool.has_machines()
             && self.region == pool.region
             && self.tier == pool.tier
             && self.family.as_ref().is_none_or(|family| *family == size.family)
-            && self.team.as_ref().is_none_or(|team| Some(team) == pool.team.as_ref())
     }
 
     pub(crate) fn allowance(&self) -> Allowance {

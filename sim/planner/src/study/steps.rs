@@ -14,7 +14,8 @@ const MAX_POOLS: usize = 3;
 pub fn steps(base: &Case, find_price: &dyn Fn(&PricedSize) -> Option<u64>) -> Vec<Case> {
     let scenario = &base.scenario;
     let size = |pool: &PlannedPool| scenario.size(&pool.size);
-    let mut pools: Vec<usize> = (0..scenario.pools.len()).collect();
+    let mut pools: Vec<usize> =
+        (0..scenario.pools.len()).filter(|at| !scenario.pools[*at].is_offer).collect();
     let vcpu = |at: &usize| {
         let pool = &scenario.pools[*at];
         size(pool).map_or(0, |size| u64::from(size.capacity.vcpu) * u64::from(pool.max_nodes))

@@ -19,6 +19,7 @@ pub struct PoolSupply {
     pub running: Vec<f64>,
     /// Demand of waiting jobs.
     pub waiting: Vec<f64>,
+    /// The maximum number of nodes. An offer has none, and gives its peak.
     pub max_nodes: u32,
     /// The maximum number of nodes that the lowest quota allows if no other pool uses it, or `None` if no quota
     /// applies.
@@ -45,7 +46,7 @@ pub(super) fn collect_supply(scenario: &Scenario, outcome: &ClusterOutcome) -> V
             nodes: list(0),
             running: list(1),
             waiting: list(2),
-            max_nodes: plan.max_nodes,
+            max_nodes: if plan.is_offer { pool.max_vms } else { plan.max_nodes },
             within_quota: scenario.size(&plan.size).and_then(|size| scenario.within_quota(plan, size)),
         }
     });

@@ -83,7 +83,7 @@ pub enum Figure {
     Makespan,
     /// The number of times that jobs yielded at a checkpoint to jobs that had run for less time.
     Yields,
-    /// The number of times that jobs were moved to free capacity for a waiting job.
+    /// The number of times that jobs were moved to free capacity for a waiting job, or to cheaper VMs.
     Moves,
     /// The time spent on repeated work and on loading checkpoints, as a fraction of the jobs' own work.
     LostWork,
@@ -93,6 +93,8 @@ pub enum Figure {
     MeanSize,
     /// How often jobs started again with another number of instances. Absent if no job is elastic.
     Resizes,
+    /// The number of jobs that had not ended at their deadline. Absent if no job has one.
+    MissedDeadlines,
 }
 
 /// The unit of a figure, which determines how it is formatted.
@@ -148,6 +150,10 @@ impl Figure {
     pub const OF_ELASTIC_JOBS: [Figure; 5] =
         [Figure::WorkDone, Figure::MeanSize, Figure::Resizes, Figure::Cost, Figure::HoursOfIdle];
 
+    /// What the bill says about each offer for serverless jobs.
+    pub const OF_OFFERS: [Figure; 5] =
+        [Figure::Cost, Figure::CostOfUnused, Figure::VmHours, Figure::MostVms, Figure::Evictions];
+
     pub fn unit(self) -> Unit {
         match self {
             Figure::NeverFit
@@ -161,6 +167,7 @@ impl Figure {
             | Figure::Yields
             | Figure::Moves
             | Figure::Resizes
+            | Figure::MissedDeadlines
             | Figure::MostVms
             | Figure::Evictions => Unit::Count,
             Figure::WaitP50
@@ -244,6 +251,7 @@ impl Figure {
             Figure::WorkDone => "work done",
             Figure::MeanSize => "mean size",
             Figure::Resizes => "resizes",
+            Figure::MissedDeadlines => "missed deadlines",
         }
     }
 }

@@ -73,6 +73,9 @@ pub fn summarize_cluster(
             super::of_policy::write_waits(waits, figures);
         }
     }
+    if let Some(missed) = count_missed_deadlines(workload, scenario, outcome) {
+        all.entry(Group::All).or_default().insert(Figure::MissedDeadlines, exactly(missed as f64));
+    }
     write_costs(outcome, has_teams, &mut all);
     write_unpaid_work(outcome.unpaid_work(workload), &mut all);
     let mut worst = 0.0_f64;
@@ -87,22 +90,44 @@ pub fn summarize_cluster(
     all
 }
 
+/// Counts the jobs that had not ended at their deadline. Returns `None` if no job has one.
+fn count_missed_deadlines(workload: &Workload, scenario: &Scenario, outcome: &ClusterOutcome) -> Option<u64> {
+    let later = arrival_jitter(scenario, outcome.seed);
+    let mut missed = None;
+    for (number, (job, simulated)) in (0..).zip(workload.jobs.iter().zip(&outcome.jobs)) {
+        let Some((_, deadline)) = scenario.find_wish(job).and_then(|wish| wish.find_deadline(job)) else {
+            continue;
+        };
+        let due = job.submitted.after(later(number)).after(Micros::millis(deadline.0));
+        *missed.get_or_insert(0) += u64::from(simulated.outcome.ended.unwrap_or(outcome.ended) > due);
+    }
+    missed
+}
+
 /// Looks up the pool under which a job is counted. A job that names none of the scenario's pools counts in the pool
 /// where it was queued.
 struct PoolsByName<'a> {
     names: BTreeMap<&'a str, Arc<str>>,
+    has_offers: bool,
 }
 
 impl<'a> PoolsByName<'a> {
     fn of(scenario: &'a Scenario) -> PoolsByName<'a> {
         PoolsByName {
-            names: scenario.pools.iter().map(|pool| (&*pool.name, Arc::from(&*pool.name))).collect(),
+            has_offers: scenario.serverless.is_some(),
+            // A serverless job counts for the offer that it got, whichever it once had.
+            names: scenario
+                .pools
+                .iter()
+                .filter(|pool| !pool.is_offer)
+                .map(|pool| (&*pool.name, Arc::from(&*pool.name)))
+                .collect(),
         }
     }
 
     fn find_for_job(&self, job: &WorkloadJob) -> Option<Arc<str>> {
         let named = job.pool.as_deref().and_then(|name| self.names.get(name));
-        let only = || self.names.values().next().filter(|_| self.names.len() == 1);
+        let only = || self.names.values().next().filter(|_| self.names.len() == 1 && !self.has_offers);
         named.or_else(only).cloned()
     }
 }

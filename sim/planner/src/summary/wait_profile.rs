@@ -72,6 +72,41 @@ pub(crate) fn find_first_wait(job: &WorkloadJob, simulated: &SimulatedJob, end: 
     }
 }
 
+/// The resource in which the sizes and the work of some jobs are measured.
+struct WorkScale {
+    unit: &'static str,
+    each: fn(&WorkloadJob) -> u32,
+}
+
+impl WorkScale {
+    fn of(waits: &[JobWait<'_>]) -> WorkScale {
+        if waits.iter().any(|one| one.job.needs.gpu_milli > 0) {
+            WorkScale { unit: "GPU", each: |job| job.needs.gpu_milli.div_ceil(1000) }
+        } else if waits.iter().any(|one| one.job.whole_node) {
+            WorkScale { unit: "node", each: |job| job.whole_node.into() }
+        } else {
+            WorkScale { unit: "vCPU", each: |job| job.needs.vcpu }
+        }
+    }
+
+    fn measure_size(&self, job: &WorkloadJob) -> u64 {
+        u64::from((self.each)(job)) * u64::from(job.instances.max(1))
+    }
+
+    fn measure_work(&self, job: &WorkloadJob) -> f64 {
+        let part_of_gpu = f64::from(job.needs.gpu_milli) / 1000.0;
+        let share = if part_of_gpu > 0.0 { part_of_gpu.min(1.0) } else { 1.0 };
+        self.measure_size(job) as f64 * share * job.runs.0 as f64
+    }
+}
+
+/// Returns the mean of `waits` in seconds, in which each job counts with its work.
+pub(crate) fn find_weighted_mean(waits: &[JobWait<'_>]) -> f64 {
+    let scale = WorkScale::of(waits);
+    let all_work = waits.iter().map(|one| scale.measure_work(one.job)).sum::<f64>().max(1.0);
+    waits.iter().map(|one| scale.measure_work(one.job) * one.wait.0 as f64 / 1e6).sum::<f64>() / all_work
+}
+
 fn find_size_class(size: u64) -> u64 {
     if size == 0 { 0 } else { size.next_power_of_two() }
 }
@@ -114,20 +149,10 @@ impl WaitProfile {
 
     /// Returns the profile of `waits`, or `None` if there are none.
     pub(crate) fn of(waits: &[JobWait<'_>]) -> Option<WaitProfile> {
-        let (unit, each): (_, fn(&WorkloadJob) -> u32) =
-            if waits.iter().any(|one| one.job.needs.gpu_milli > 0) {
-                ("GPU", |job| job.needs.gpu_milli.div_ceil(1000))
-            } else if waits.iter().any(|one| one.job.whole_node) {
-                ("node", |job| job.whole_node.into())
-            } else {
-                ("vCPU", |job| job.needs.vcpu)
-            };
-        let size = |one: &JobWait<'_>| u64::from(each(one.job)) * u64::from(one.job.instances.max(1));
-        let work = |one: &JobWait<'_>| {
-            let part_of_gpu = f64::from(one.job.needs.gpu_milli) / 1000.0;
-            let share = if part_of_gpu > 0.0 { part_of_gpu.min(1.0) } else { 1.0 };
-            size(one) as f64 * share * one.job.runs.0 as f64
-        };
+        let scale = WorkScale::of(waits);
+        let unit = scale.unit;
+        let size = |one: &JobWait<'_>| scale.measure_size(one.job);
+        let work = |one: &JobWait<'_>| scale.measure_work(one.job);
         let all_work = waits.iter().map(work).sum::<f64>().max(1.0);
 
         let mut classes: BTreeMap<u64, Vec<&JobWait<'_>>> = BTreeMap::new();
@@ -157,8 +182,7 @@ impl WaitProfile {
             unit,
             p90: percentile(&seconds, 90)?,
             mean: seconds.iter().sum::<f64>() / seconds.len() as f64,
-            weighted_mean: waits.iter().map(|one| work(one) * one.wait.0 as f64 / 1e6).sum::<f64>()
-                / all_work,
+            weighted_mean: find_weighted_mean(waits),
             largest_runs: LargestRuns::of(waits, unit, &size),
             sizes,
         })

@@ -7,6 +7,7 @@ mod determinism;
 pub(crate) mod elastic;
 pub(crate) mod machines;
 mod people;
+mod serverless;
 pub(crate) mod short_waits;
 mod verdicts;
 

@@ -72,6 +72,7 @@ pub(super) fn summary(report: &PlanReport) -> String {
     parts.extend(format_elastic_runs(report));
     parts.extend(bottlenecks(report));
     parts.push(costs(report));
+    parts.extend(format_offers(report));
     parts.extend(format_groups(report, "team", ("COST A WEEK", Figure::CostPerWeek)));
     parts.extend(format_groups(report, "user", ("GPU HOURS", Figure::GpuHours)));
     let charts: Vec<String> =
@@ -147,6 +148,20 @@ fn costs(report: &PlanReport) -> String {
     ];
     let table = table_without_empty(headings, report.plans.iter().filter_map(row).collect(), &headings[2..]);
     format!("\n{table}\n{}", report.windows().join("\n"))
+}
+
+/// Formats the whole bill of the serverless VMs by size. Returns `None` if no plan has any.
+fn format_offers(report: &PlanReport) -> Option<String> {
+    let mut rows = Vec::new();
+    for plan in &report.plans {
+        for offer in plan.list_offers() {
+            let [cost, unused, hours, most, evictions] =
+                Figure::OF_OFFERS.map(|figure| cell(figure, offer.figures.get(&figure)));
+            rows.push([plan.name.clone(), offer.name.clone(), cost, unused, hours, most, evictions]);
+        }
+    }
+    let headings = ["PLAN", "OFFER", "TOTAL COST", "UNUSED PART", "NODE HOURS", "MOST VMS", "EVICTIONS"];
+    (!rows.is_empty()).then(|| format!("\n{}", table(headings, rows)))
 }
 
 /// Formats a table with the waits, `figure` and the stopped runs of each team or user. Returns `None` if there are no

@@ -66,6 +66,15 @@ fn invalid_scenario_files_are_refused_with_the_line_and_a_remedy() {
         (pool, "max_instances: 8\nrun_quotas: [{unit: gpus, budget: 9/year}]", 7, "such as 500/week"),
         (pool, "max_instances: 8\nrun_quotas: [{unit: gpus, user: a, nominal: 1}]", 7, "only a team can own"),
         (pool, "max_instances: 8\n    defaults: {time: 2h}\n    limits: {time: 1h}", 4, "lower the default"),
+        (pool, "max_instances: 8\nserverless: {boot: [5min, 1min]}", 7, "from the shortest to the longest"),
+        (
+            pool,
+            "max_instances: 8\nserverless: {sizes: [Standard_D4s_v55]}",
+            7,
+            "did you mean Standard_D4s_v5",
+        ),
+        (pool, "max_instances: 8\nserverless: {deadline: 50%}", 7, "from 100%"),
+        (pool, "max_instances: 8\nserverless: {zones: [{name: a}, {name: a}]}", 7, "choose another name"),
         (pool, "max_instances: 8\ncompare_with: [esay]", 7, "choose from first come first served"),
         (pool, "max_instances: 8\nlength: 1h\nwarm_up: 2h", 7, "ends before `warm_up`; make it longer"),
     ] {
@@ -76,6 +85,31 @@ fn invalid_scenario_files_are_refused_with_the_line_and_a_remedy() {
             "{to}\n{message}"
         );
     }
+}
+
+#[test]
+fn serverless_replaces_pools_and_offers_the_sizes_that_suit_the_jobs() {
+    let pools = &RIGHT[RIGHT.find("pools").unwrap()..];
+    let read = |text: &str| {
+        read_with(pools, text).unwrap_or_else(|error| panic!("{error}")).cases.remove(0).scenario
+    };
+
+    let catalogue = read("serverless: {boot: 3min}");
+    assert_eq!(catalogue.pools.len(), tidegate_scheduler::limits::agreed::SIZES);
+    assert!(catalogue.sizes.iter().all(|size| size.capacity.gpu_milli == 0 && size.dedicated.is_some()));
+
+    let both_tiers = read("serverless: {tier: low_priority, dedicated_after: 2}");
+    assert_eq!(both_tiers.pools.len(), 2 * catalogue.pools.len());
+
+    let own = read(
+        "sizes: [{name: a, family: f, cpus: 2, memory: 8Gi}]\nprices: {a: {dedicated: 1, low_priority: 0.3}}\n\
+         serverless: {tier: low_priority, evictions: 5%/h, dedicated_after: 10min, max_monthly_cost: 500}\n\
+         checkpoints: {interval: 30min}",
+    );
+    let offers = Vec::from_iter(own.pools.iter().map(|pool| (pool.name.as_str(), pool.evictions.len())));
+    assert_eq!(offers, [("serverless-a-low-priority", 1), ("serverless-a", 0)]);
+    assert_eq!(own.serverless.unwrap().dedicated_after_time, Some(Millis::seconds(600)));
+    assert_eq!((own.accounts[0].max_monthly_cost, own.resumes), (Some(500_000_000), true));
 }
 
 #[test]

@@ -79,16 +79,48 @@ impl Sizes {
         Err(PlanError::UnknownGpus { option, name: unknown.name, known: Vec::from_iter(known).join(", ") })
     }
 
-    /// Returns the sizes that `--sizes` selects. Selecting a GPU model also selects its cloud's sizes without GPUs, for
-    /// the jobs that need none.
+    /// Returns the sizes on offer to the serverless runs of `spec`: those that `selection` names, or else the scenario's
+    /// own, or else Azure's.
+    pub(crate) fn for_serverless(
+        &self,
+        spec: &PlanSpec,
+        selection: &[String],
+    ) -> Result<Vec<PricedSize>, PlanError> {
+        let mut sizes = if !selection.is_empty() {
+            let selected = self.resolve("serverless.sizes", selection, Some(spec));
+            selected.map_err(|error| {
+                spec.error("serverless.sizes", error.to_string().replace("serverless.sizes: ", ""))
+            })?
+        } else if spec.sizes.is_empty() {
+            self.list_general_sizes(&self.azure)
+        } else {
+            spec.sizes.iter().filter_map(|size| self.find(&size.name, spec).ok()).collect()
+        };
+        let mut known = BTreeSet::new();
+        sizes.retain(|size| known.insert(size.name.clone()));
+        Ok(sizes.into_iter().map(|size| with_price(size, &spec.prices)).collect())
+    }
+
+    /// Returns the sizes that `--sizes` selects.
     fn resolve_selection(&self, spec: Option<&PlanSpec>) -> Result<Vec<PricedSize>, PlanError> {
+        self.resolve("--sizes", &self.choices, spec)
+    }
+
+    /// Returns the sizes that the values of `option` select. Selecting a GPU model also selects its cloud's sizes without GPUs, for
+    /// the jobs that need none.
+    fn resolve(
+        &self,
+        option: &'static str,
+        values: &[String],
+        spec: Option<&PlanSpec>,
+    ) -> Result<Vec<PricedSize>, PlanError> {
         let mut sizes = Vec::new();
         let mut by_model = Vec::new();
-        for text in &self.choices {
+        for text in values {
             match spec.map_or_else(|| self.find_by_name(text), |spec| self.find(text, spec)) {
                 Ok(size) => sizes.push(size),
                 Err(_) if own::is_named(text) => return Err(PlanError::OwnServerAmongSizes(text.clone())),
-                Err(_) => by_model.extend(self.select("--sizes", text)?),
+                Err(_) => by_model.extend(self.select(option, text)?),
             }
         }
         if !by_model.is_empty() && sizes.iter().all(has_gpus) {

@@ -1,9 +1,30 @@
-//! The behaviour of a provider towards the VMs of a pool: stock-outs and evictions.
+//! The behaviour of a provider towards the VMs of a pool: boots, stock-outs and evictions.
 
-use super::amounts::{millis, parse_percent, parse_rate};
+use super::amounts::{millis, parse_percent, parse_rate, read_one_or_more};
 use crate::diagnostics::error::SpecError;
-use crate::reader::fields::{Field, MapSchema};
+use crate::reader::fields::{Field, Fields, MapSchema};
 use crate::reader::tree::Value;
+
+/// The behaviour of the provider of a pool or of serverless VMs. Times are in milliseconds.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct PlanMarket {
+    /// The boot times of the VMs, from the shortest to the longest.
+    pub boot: Vec<u64>,
+    pub release: Option<u64>,
+    pub stock_outs: Option<PlanStockOuts>,
+    pub evictions: Vec<PlanEvictions>,
+    pub zones: Vec<PlanZone>,
+    pub notice: u64,
+    pub breaks_after: Option<u64>,
+}
+
+/// A zone with stock-outs and evictions of its own.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct PlanZone {
+    pub name: String,
+    pub stock_outs: Option<PlanStockOuts>,
+    pub evictions: Vec<PlanEvictions>,
+}
 
 /// Recurring periods in which the provider has no VMs to offer. Times are in milliseconds.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -34,12 +55,49 @@ pub enum PlanEvictions {
     },
 }
 
+const ZONE: MapSchema = MapSchema { known: &["name", "stock_outs", "evictions"], read_only: &[] };
 const STOCK_OUTS: MapSchema = MapSchema { known: &["every", "lasts"], read_only: &[] };
 const RATE: MapSchema = MapSchema { known: &["rate"], read_only: &[] };
 const BY_AGE: MapSchema = MapSchema { known: &["by_age"], read_only: &[] };
 const PHASE: MapSchema = MapSchema { known: &["from", "rate"], read_only: &[] };
 const SHOCK: MapSchema = MapSchema { known: &["shock", "every", "percent"], read_only: &[] };
 const TRACE: MapSchema = MapSchema { known: &["trace", "series", "times", "begins"], read_only: &[] };
+
+impl PlanMarket {
+    pub(super) fn read(fields: &Fields<'_>) -> Result<PlanMarket, SpecError> {
+        let boot = fields.read("boot", |field| read_one_or_more(field, millis))?;
+        let zones = fields.read("zones", |field| field.list()?.iter().map(PlanZone::read).collect())?;
+        Ok(PlanMarket {
+            boot: boot.unwrap_or_else(|| vec![60_000]),
+            release: fields.read("release", millis)?,
+            stock_outs: fields.read("stock_outs", PlanStockOuts::read)?,
+            evictions: read_evictions(fields)?,
+            zones: zones.unwrap_or_default(),
+            notice: fields.read("notice", millis)?.unwrap_or_default(),
+            breaks_after: fields.read("breaks_after", millis)?,
+        })
+    }
+
+    /// Lists the models of evictions, including those of the zones.
+    pub fn list_evictions(&self) -> impl Iterator<Item = &PlanEvictions> {
+        self.evictions.iter().chain(self.zones.iter().flat_map(|zone| &zone.evictions))
+    }
+}
+
+impl PlanZone {
+    fn read(field: &Field<'_>) -> Result<PlanZone, SpecError> {
+        let fields = field.read_map(&ZONE)?;
+        Ok(PlanZone {
+            name: fields.required("name")?.name("the name of a zone")?,
+            stock_outs: fields.read("stock_outs", PlanStockOuts::read)?,
+            evictions: read_evictions(&fields)?,
+        })
+    }
+}
+
+fn read_evictions(fields: &Fields<'_>) -> Result<Vec<PlanEvictions>, SpecError> {
+    Ok(fields.read("evictions", |field| read_one_or_more(field, PlanEvictions::read))?.unwrap_or_default())
+}
 
 impl PlanStockOuts {
     pub(super) fn read(field: &Field<'_>) -> Result<PlanStockOuts, SpecError> {

@@ -8,7 +8,7 @@ const QUOTA_KEYS: [(&str, &str); 4] =
     [("location", ""), ("family", "all"), ("tier", "dedicated"), ("team", "")];
 
 /// Returns `base` with `changes` applied. Maps are merged key by key, and the lists of named items and of quotas item
-/// by item. Everything else is replaced, and an empty list of quotas or bookings removes them all.
+/// by item. Everything else is replaced, and an empty list of pools, quotas or bookings removes them all.
 pub(super) fn overlay(base: &YamlNode, changes: &YamlNode) -> YamlNode {
     let value = match (&base.value, &changes.value) {
         (Value::Map(base), Value::Map(changes)) => Value::Map(merge_maps(base, changes)),
@@ -20,7 +20,9 @@ pub(super) fn overlay(base: &YamlNode, changes: &YamlNode) -> YamlNode {
 fn overlay_key(base: &YamlEntry, changes: &YamlNode) -> YamlNode {
     let has_name = |item: &YamlNode| value(item, "name").is_some();
     let merged = match (base.key.as_str(), &base.node.value, &changes.value) {
-        ("quotas" | "bookings", _, Value::List(changes)) if changes.is_empty() => Value::List(Vec::new()),
+        ("pools" | "quotas" | "bookings", _, Value::List(changes)) if changes.is_empty() => {
+            Value::List(Vec::new())
+        }
         ("quotas", Value::List(base), Value::List(changes)) => {
             Value::List(merge_lists(base, changes, is_same_quota))
         }

@@ -3,9 +3,9 @@
 use tidegate_types::policy::{PoolOptions, PoolPolicy};
 use tidegate_types::settings::QueueOrder;
 
-use super::amounts::{millis, parse_dollars, read_one_or_more};
+use super::amounts::{millis, parse_dollars};
 use super::machines::{PlanMachines, read_machines};
-use super::market::{PlanEvictions, PlanStockOuts};
+use super::market::PlanMarket;
 use crate::diagnostics::error::SpecError;
 use crate::job::{parse_memory, parse_vcpu};
 use crate::pool::sharing::PoolSharing;
@@ -54,13 +54,7 @@ pub struct PlanPool {
     pub order: QueueOrder,
     pub policy: PoolPolicy,
     pub options: PoolOptions,
-    /// The boot times of the VMs, from the shortest to the longest.
-    pub boot: Vec<u64>,
-    pub release: Option<u64>,
-    pub stock_outs: Option<PlanStockOuts>,
-    pub evictions: Vec<PlanEvictions>,
-    pub notice: u64,
-    pub breaks_after: Option<u64>,
+    pub market: PlanMarket,
 }
 
 /// A quota in vCPU.
@@ -110,6 +104,7 @@ const POOL: MapSchema = MapSchema {
         "release",
         "stock_outs",
         "evictions",
+        "zones",
         "notice",
         "breaks_after",
     ],
@@ -119,7 +114,7 @@ const QUOTA: MapSchema =
     MapSchema { known: &["location", "family", "tier", "team", "vcpu", "borrow", "lend"], read_only: &[] };
 const TIERS: [(&str, Tier); 2] = [("dedicated", Tier::Dedicated), ("low_priority", Tier::LowPriority)];
 
-fn tier(field: &Field<'_>) -> Result<Tier, SpecError> {
+pub(super) fn tier(field: &Field<'_>) -> Result<Tier, SpecError> {
     field.parse_choice(&TIERS, |text| text.to_lowercase().replace('-', "_"))
 }
 
@@ -161,7 +156,6 @@ impl PlanPool {
     pub(super) fn read(field: &Field<'_>) -> Result<PlanPool, SpecError> {
         let fields = field.read_map(&POOL)?;
         let sharing = PoolSharing::read(field)?;
-        let boot = fields.read("boot", |field| read_one_or_more(field, millis))?;
         let idle = fields.read("idle_time_before_scale_down", millis)?;
         let name = fields.required("name")?.name("a name")?;
         let machines = fields.read("machines", read_machines)?.unwrap_or_default();
@@ -180,14 +174,7 @@ impl PlanPool {
             order: sharing.order,
             policy: sharing.policy,
             options: sharing.options,
-            boot: boot.unwrap_or_else(|| vec![60_000]),
-            release: fields.read("release", millis)?,
-            stock_outs: fields.read("stock_outs", PlanStockOuts::read)?,
-            evictions: fields
-                .read("evictions", |field| read_one_or_more(field, PlanEvictions::read))?
-                .unwrap_or_default(),
-            notice: fields.read("notice", millis)?.unwrap_or_default(),
-            breaks_after: fields.read("breaks_after", millis)?,
+            market: PlanMarket::read(&fields)?,
         })
     }
 }

@@ -8,6 +8,7 @@ use super::machines::PlanBooking;
 use super::overlay::overlay;
 use super::pools::{PlanPool, PlanPrice, PlanQuota, PlanSize, parse_prices};
 use super::run_quotas::PlanRunQuota;
+use super::serverless::PlanServerless;
 use super::workload::{PlanElasticJobs, PlanWorkload};
 use crate::diagnostics::error::{SpecError, SpecProblem};
 use crate::diagnostics::suggestion::nearest;
@@ -40,6 +41,7 @@ pub struct PlanSpec {
     /// The prices, by the name of the VM size.
     pub prices: Vec<(String, PlanPrice)>,
     pub pools: Vec<PlanPool>,
+    pub serverless: Option<PlanServerless>,
     pub quotas: Vec<PlanQuota>,
     /// The weight of each team.
     pub teams: Vec<(String, u32)>,
@@ -65,6 +67,8 @@ pub struct PlanCheckpoints {
     pub cost: u64,
     pub on_notice: bool,
     pub restore: u64,
+    /// Whether the jobs say that they resume, so that they are moved to cheaper VMs.
+    pub resumes: bool,
 }
 
 /// The keys of a scenario file. The last four are about the file as a whole, so variations do not have them.
@@ -74,6 +78,7 @@ const KEYS: &[&str] = &[
     "sizes",
     "prices",
     "pools",
+    "serverless",
     "quotas",
     "teams",
     "run_quotas",
@@ -95,7 +100,7 @@ const FILE: MapSchema = MapSchema { known: KEYS, read_only: &[] };
 const VARIATION: MapSchema = MapSchema { known: KEYS.split_at(KEYS.len() - 4).0, read_only: &[] };
 const SEEDS: MapSchema = MapSchema { known: &["first", "count"], read_only: &[] };
 const CHECKPOINTS: MapSchema =
-    MapSchema { known: &["interval", "cost", "on_notice", "restore"], read_only: &[] };
+    MapSchema { known: &["interval", "cost", "on_notice", "restore", "resumes"], read_only: &[] };
 
 /// Reads a scenario file.
 ///
@@ -196,11 +201,15 @@ impl PlanSpec {
         }
         let weight = |(name, field): (&str, Field<'_>)| Ok((name.to_owned(), field.count(0)?));
         let weights = |field: &Field<'_>| field.entries()?.into_iter().map(weight).collect();
+        let workload = PlanWorkload::read(&fields.required("workload")?)?;
+        let serverless = fields.read("serverless", PlanServerless::read)?;
+        let pools = if serverless.is_some() { fields.get("pools") } else { Some(fields.required("pools")?) };
         Ok(PlanSpec {
-            workload: PlanWorkload::read(&fields.required("workload")?)?,
+            workload,
             sizes: fields.read("sizes", |field| read_items(field, PlanSize::read))?.unwrap_or_default(),
             prices: fields.read("prices", parse_prices)?.unwrap_or_default(),
-            pools: read_items(&fields.required("pools")?, PlanPool::read)?,
+            pools: pools.map(|field| read_items(&field, PlanPool::read)).transpose()?.unwrap_or_default(),
+            serverless,
             quotas: fields.read("quotas", |field| read_items(field, PlanQuota::read))?.unwrap_or_default(),
             teams: fields.read("teams", weights)?.unwrap_or_default(),
             run_quotas: fields
@@ -239,6 +248,7 @@ impl PlanCheckpoints {
             cost: fields.read("cost", millis)?.unwrap_or_default(),
             on_notice: fields.read("on_notice", Field::boolean)?.unwrap_or_default(),
             restore: fields.read("restore", millis)?.unwrap_or_default(),
+            resumes: fields.read("resumes", Field::boolean)?.unwrap_or(true),
         })
     }
 }

@@ -24,7 +24,7 @@ fn variation_overrides_only_the_keys_it_sets() {
     assert_eq!(more.pools[0], file.scenario.pools[0]);
     assert_eq!((more.pools[1].max_instances, more.pools[1].size.as_str()), (4, "t"));
     let shock = PlanEvictions::Shock { name: "zone".into(), every: 259_200_000, percent: 40 };
-    assert_eq!(more.pools[1].evictions, [PlanEvictions::Rate { mean: 72_000_000 }, shock]);
+    assert_eq!(more.pools[1].market.evictions, [PlanEvictions::Rate { mean: 72_000_000 }, shock]);
     assert_eq!((more.quotas[1].vcpu, more.quotas[1].borrow), (16, 8));
     assert_eq!(more.quotas[0], file.scenario.quotas[0]);
     assert!(matches!(&more.workload, PlanWorkload::Trace { path, load: 150, .. } if path == "jobs.csv"));

@@ -2,7 +2,7 @@
 
 use tidegate_scheduler::sorting::CompactSort;
 
-use crate::question::reply::DEFAULT_TARGET;
+use crate::question::reply::DEFAULT_TARGETS;
 use crate::question::simulations::limit;
 use crate::question::target::{Statistic, Target, TargetLimit};
 use crate::summary::text::{number, span, value};
@@ -20,7 +20,7 @@ pub(crate) struct WaitReview<'a> {
     pub(crate) waits: &'a WaitProfile,
     /// The waits without the change, if there is one.
     pub(crate) today: Option<&'a WaitProfile>,
-    /// The targets by which each size of runs is judged. If none limits a time, the default target is used.
+    /// The targets by which each size of runs is judged. If none limits a time, the default ones are used.
     pub(crate) targets: &'a [Target],
 }
 
@@ -30,7 +30,7 @@ fn misses(size: &SizeWaits, target: &Target) -> bool {
         return false;
     };
     let wait = match statistic {
-        Statistic::Mean => size.mean,
+        Statistic::Mean | Statistic::Weighted => size.mean,
         Statistic::P50 => size.p50,
         Statistic::P90 => size.p90,
         Statistic::P95 => size.p95,
@@ -91,7 +91,7 @@ impl WaitReview<'_> {
         if self.waits.sizes.len() < 2 {
             return Vec::new();
         }
-        let default = [DEFAULT_TARGET];
+        let default = DEFAULT_TARGETS;
         let targets = if self.targets.iter().all(Target::is_cost) { &default[..] } else { self.targets };
         let is_left = |size: &&SizeWaits| {
             size.not_started > 0

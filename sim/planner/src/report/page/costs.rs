@@ -1,8 +1,8 @@
 //! Renders the breakdown of the weekly cost, in dollars and in node hours.
 
-use super::super::text::value;
-use super::super::{PlanPart, PlanReport, chart};
-use super::escape;
+use super::super::text::{band, value};
+use super::super::{GroupPart, PlanPart, PlanReport, chart};
+use super::{escape, table};
 use crate::summary::{Figure, Unit};
 
 /// Renders a bar for each plan, with its cost by reason listed below. The parts add up to the plan's weekly cost.
@@ -42,6 +42,28 @@ pub(super) fn by_reason(report: &PlanReport) -> String {
     format!(
         "<section><h2>What the money is spent on</h2>\n{plans}<p class=\"note\">Dollars and node hours of a week. {}</p></section>\n",
         escape(&report.windows().join(" "))
+    )
+}
+
+/// Renders the bill of the serverless VMs by size, if any plan has some.
+pub(super) fn by_offer(report: &PlanReport) -> String {
+    let row = |plan: &PlanPart, offer: &GroupPart| {
+        let cell = |figure: Figure| offer.figures.get(&figure).map(|found| band(figure.unit(), found));
+        let cells = Figure::OF_OFFERS.map(|figure| cell(figure).unwrap_or_default());
+        [vec![escape(&plan.name), escape(&offer.name)], cells.to_vec()].concat()
+    };
+    let offers = report
+        .plans
+        .iter()
+        .flat_map(|plan| plan.list_offers().into_iter().map(move |offer| row(plan, offer)));
+    let rows = Vec::from_iter(offers);
+    if rows.is_empty() {
+        return String::new();
+    }
+    let names = ["plan", "offer"].into_iter().chain(Figure::OF_OFFERS.map(Figure::label));
+    format!(
+        "<section><h2>The bill by size</h2>\n{}<p class=\"note\">Totals for all runs.</p></section>\n",
+        table(&Vec::from_iter(names.map(escape)), rows)
     )
 }
 

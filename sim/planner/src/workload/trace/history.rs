@@ -7,6 +7,7 @@ use serde_json::{Map, Value};
 use tidegate_scheduler::gpu_model;
 use tidegate_scheduler::machine::GPU_LABEL;
 use tidegate_scheduler::resources::Resources;
+use tidegate_scheduler::time::Millis;
 
 use super::super::{RowRule, Workload, WorkloadJob};
 use super::dates::TraceTime;
@@ -111,16 +112,11 @@ impl HistoryJobs {
             (0, Some(started), Some(ended)) => between(started, ended),
             _ => known,
         };
-        let (needs, whole_node) = match &record.need {
-            Some(need) if !need.whole_node => {
-                let gpu_milli = (need.gpus.clamp(0.0, 1e6) * 1000.0).round() as u32;
-                (Resources { vcpu: need.vcpu, memory_mib: need.memory_mib, gpu_milli }, false)
-            }
-            need => {
-                self.no_needs |= need.is_none();
-                (Resources::default(), true)
-            }
-        };
+        let (needs, whole_node) = self.read_needs(record);
+        // A deadline may lie beyond the end of the trace, so it is not among the times that the drafts see.
+        let due =
+            record.due_at.as_deref().map(|text| TableCell { line, column: "due_at", text: text.into() });
+        let due = due.map(|cell| self.values.parse_time(&cell)).transpose()?.flatten();
         let expected =
             record.expected_seconds.filter(|seconds| (0.0..1e10).contains(seconds) && *seconds > 0.0);
         let model = record.require.get(GPU_LABEL).map(|model| gpu_model::canonical(model));
@@ -140,6 +136,7 @@ impl HistoryJobs {
             priority: record.priority,
             is_protected: record.protected,
             saves: record.save_count.filter(|_| started.is_some()),
+            rental: record.read_rental(due.map(|due| Millis(between(submitted, due) / 1000))).map(Arc::new),
             waited: started.map(|started| Micros(between(submitted, started))),
             ..WorkloadJob::default()
         };
@@ -157,6 +154,20 @@ impl HistoryJobs {
             draft.repaired = Some(EXPECTED);
         }
         Ok(draft)
+    }
+
+    /// Returns what each instance of a run needs, and whether that is a whole node.
+    fn read_needs(&mut self, record: &HistoryRecord) -> (Resources, bool) {
+        match &record.need {
+            Some(need) if !need.whole_node => {
+                let gpu_milli = (need.gpus.clamp(0.0, 1e6) * 1000.0).round() as u32;
+                (Resources { vcpu: need.vcpu, memory_mib: need.memory_mib, gpu_milli }, false)
+            }
+            need => {
+                self.no_needs |= need.is_none();
+                (Resources::default(), true)
+            }
+        }
     }
 
     /// Builds the draft of a Philly job from `record`. The job gets the GPUs of its last attempt.

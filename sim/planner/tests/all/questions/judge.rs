@@ -2,7 +2,7 @@
 
 use tidegate_planner::cluster::{ClusterOutcome, SimulatedJob};
 use tidegate_planner::question::{JobsOf, Statistic, Target, TargetLimit};
-use tidegate_planner::workload::Workload;
+use tidegate_planner::workload::{Workload, WorkloadJob};
 
 /// Whether a simulation keeps all targets.
 pub(super) fn keeps(targets: &[Target], workload: &Workload, outcome: &ClusterOutcome) -> bool {
@@ -18,10 +18,16 @@ fn keeps_one(target: &Target, workload: &Workload, outcome: &ClusterOutcome) -> 
     let keeps = |statistic, below: u64, time: fn(&SimulatedJob) -> u64| {
         let mut times: Vec<u64> = jobs.clone().map(|(_, simulated)| time(simulated) * 1000).collect();
         assert!(outcome.jobs.iter().all(|simulated| simulated.outcome.ended.is_some()), "all jobs end");
+        let work = |job: &WorkloadJob| {
+            f64::from(job.needs.gpu_milli.max(job.needs.vcpu) * job.instances) * job.runs.0 as f64
+        };
+        let weighted = jobs.clone().zip(&times).map(|((job, _), time)| work(job) * *time as f64).sum::<f64>()
+            / jobs.clone().map(|(job, _)| work(job)).sum::<f64>();
         times.sort_unstable();
         let percentile = |percent: usize| times[(times.len() * percent).div_ceil(100) - 1];
         let value = match statistic {
             Statistic::Mean => times.iter().sum::<u64>() / times.len() as u64,
+            Statistic::Weighted => weighted as u64,
             Statistic::P50 => percentile(50),
             Statistic::P90 => percentile(90),
             Statistic::P95 => percentile(95),

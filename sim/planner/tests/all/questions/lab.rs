@@ -138,8 +138,16 @@ fn ask_mixed_lab(question: &str, offers: &[(&str, u32, u64)]) -> Answer {
 }
 
 #[test]
-fn advice_names_the_runs_that_a_purchase_does_not_help() {
+fn the_default_target_is_not_met_while_most_of_the_work_waits() {
     let answer = ask_mixed_lab("what should we buy", &[("RTX4090", 2, 1), ("A100", 8, 4)]);
+    assert!(answer.sentence.starts_with("Buy +4 own:A100:8"), "{}", answer.headline());
+    let small = Vec::from_iter(answer.servers.iter().filter(|server| server.what.contains("RTX4090")));
+    assert!(!small.is_empty() && small.iter().all(|server| !server.meets_targets));
+}
+
+#[test]
+fn advice_names_the_runs_that_a_purchase_does_not_help() {
+    let answer = ask_mixed_lab("p90 wait < 1h", &[("RTX4090", 2, 1), ("A100", 8, 4)]);
     let screen = answer.headline();
     assert!(screen.starts_with("Buy +1 own:RTX4090:2"), "{screen}");
 
@@ -190,6 +198,6 @@ fn small_servers_are_tried_on_although_large_runs_keep_the_mean_wait_up() {
     let servers = [OfferedSize { owned: Some(1_000_000), ..OfferedSize::new(server("RTX4090", 2)) }];
     let scenario = lab(&[("A100", 8)]);
     let inquiry = Inquiry { servers: &servers, ..inquiry(&scenario, &jobs) };
-    let sentence = answer(&"what should we buy".parse().unwrap(), &inquiry).unwrap().sentence;
+    let sentence = answer(&"p90 wait < 1h".parse().unwrap(), &inquiry).unwrap().sentence;
     assert!(sentence.starts_with("Buy +5 own:RTX4090:2"), "{sentence}");
 }

@@ -4,6 +4,10 @@ use std::collections::BTreeMap;
 
 use serde::Deserialize;
 use serde::de::IgnoredAny;
+use serde_json::Value;
+use tidegate_scheduler::time::Millis;
+
+use crate::scenario::{PlannedDeadline, RentalWish};
 
 #[derive(Debug, Default, Deserialize)]
 #[serde(default)]
@@ -36,6 +40,35 @@ pub(super) struct HistoryRecord {
     pub(super) save_count: Option<u32>,
     pub(super) gpu_memory_mib: Option<u64>,
     pub(super) require: BTreeMap<String, String>,
+    pub(super) due_at: Option<String>,
+    dedicated_after: Option<u16>,
+    dedicated_after_seconds: Option<u64>,
+    max_price: Option<f64>,
+    resumes: bool,
+    job: Value,
+}
+
+impl HistoryRecord {
+    /// Returns what the run has said about rented VMs, given the time from its submission to its `deadline`. Returns `None`
+    /// for a list of runs, which does not have their jobs.
+    pub(super) fn read_rental(&self, deadline: Option<Millis>) -> Option<RentalWish> {
+        let job = self.job.as_object().map(|_| &self.job)?;
+        let listed = job["tidegate"]["vm_sizes"].as_array().into_iter().flatten();
+        let sizes = listed.chain([&job["resources"]["instance_type"]]).filter_map(Value::as_str);
+        let pool = job["compute"].as_str().and_then(|compute| compute.rsplit([':', '/']).next());
+        Some(RentalWish {
+            is_low_priority: job["queue_settings"]["job_tier"] == "spot",
+            sizes: sizes.map(str::to_owned).collect(),
+            names_pool: pool.is_some_and(|pool| !pool.eq_ignore_ascii_case("serverless")),
+            max_price: self.max_price.map(|dollars| (dollars * 1e6).round() as u64),
+            deadline: deadline.map(PlannedDeadline::Time),
+            dedicated_after: self.dedicated_after,
+            dedicated_after_time: self
+                .dedicated_after_seconds
+                .map(|seconds| Millis(seconds.saturating_mul(1000))),
+            resumes: self.resumes,
+        })
+    }
 }
 
 #[derive(Debug, Default, Deserialize)]

@@ -1,16 +1,49 @@
-//! Converts the eviction settings of a scenario file, and reads the traces that they name.
+//! Converts what a scenario file says about a provider, and reads the traces of evictions that it names.
 
 use crate::error::PlanError;
 use std::fs::File;
 use std::io::BufReader;
 use std::path::Path;
-use tidegate_planner::scenario::{Evictions, HazardPhase, TraceStep};
+use tidegate_planner::scenario::{
+    Evictions, HazardPhase, PlannedPool, PlannedZone, Spread, StockOuts, TraceStep,
+};
 use tidegate_planner::workload::read_spot;
 use tidegate_planner::workload::spot::Series;
 use tidegate_scheduler::time::Millis;
-use tidegate_spec::PlanEvictions;
+use tidegate_spec::{PlanEvictions, PlanMarket, PlanSpec, PlanStockOuts};
 
-pub(super) fn read(reason: &PlanEvictions, folder: &Path) -> Result<Evictions, PlanError> {
+/// Gives `pool` the provider that `market` describes. `key` is the place of `market` in the file.
+pub(super) fn apply(
+    pool: &mut PlannedPool,
+    (key, market): (&str, &PlanMarket),
+    spec: &PlanSpec,
+    folder: &Path,
+) -> Result<(), PlanError> {
+    let read_all = |key: &str, reasons: &[PlanEvictions]| {
+        let evictions: Result<Vec<Evictions>, _> =
+            reasons.iter().map(|reason| read(reason, folder)).collect();
+        evictions.map_err(|error| spec.error(&format!("{key}.evictions"), error.to_string()))
+    };
+    let convert = |outs: PlanStockOuts| StockOuts { every: Millis(outs.every), lasts: Millis(outs.lasts) };
+
+    pool.boot = Spread(market.boot.iter().copied().map(Millis).collect());
+    pool.release = market.release.map_or(pool.release, Millis);
+    pool.stock_outs = market.stock_outs.map(convert);
+    pool.evictions = read_all(key, &market.evictions)?;
+    pool.notice = Millis(market.notice);
+    pool.breaks_after = market.breaks_after.map(Millis);
+    for (at, zone) in market.zones.iter().enumerate() {
+        let evictions = read_all(&format!("{key}.zones[{at}]"), &zone.evictions)?;
+        pool.zones.push(PlannedZone {
+            name: zone.name.clone(),
+            stock_outs: zone.stock_outs.map(convert),
+            evictions,
+        });
+    }
+    Ok(())
+}
+
+fn read(reason: &PlanEvictions, folder: &Path) -> Result<Evictions, PlanError> {
     Ok(match reason {
         PlanEvictions::Rate { mean } => Evictions::Exponential { mean: Millis(*mean) },
         PlanEvictions::ByAge { phases } => Evictions::Piecewise {
