@@ -4,19 +4,15 @@ use super::bounds::RentalBounds;
 use crate::error::{AdmissionError, AdmissionFault};
 use crate::rented_sizes::RentedSizes;
 use crate::wanted_gpus::WantedGpus;
-use std::collections::BTreeSet;
 use tidegate_api::read_region;
 use tidegate_controller::Controller;
 use tidegate_scheduler::Refusal;
 use tidegate_scheduler::limits::agreed;
 use tidegate_scheduler::policy::Serverless;
 use tidegate_scheduler::resources::{Need, Resources, Tier, VmSize};
-use tidegate_scheduler::sorting::CompactSort;
 use tidegate_scheduler::state::pools::THIS_MACHINE;
+use tidegate_scheduler::state::rentals::sizes::{FAMILIES, list_suitable_sizes, sort_by_price};
 use tidegate_spec::{CommandJob, DEFAULT_SIZE};
-
-/// The number of families among which a run chooses. The rest of its list is for larger sizes, which runs share.
-const FAMILIES: usize = 12;
 
 /// What a run asks of its VM sizes.
 pub(crate) struct SizeSearch<'a> {
@@ -133,44 +129,18 @@ impl<'a> SizeSearch<'a> {
 
     /// Returns the sizes among `allowed` that the run gets, the cheapest first.
     pub(crate) fn select(&self, mut allowed: Vec<VmSize>) -> Vec<VmSize> {
-        // Sizes without a known price sort last, from smallest to largest.
-        let price = |size: &VmSize| {
-            let is_unknown = size.hourly_price_micros == 0;
-            (is_unknown.then_some((size.capacity.gpu_milli, size.capacity)), size.hourly_price_micros)
-        };
-        allowed.compact_sort_by(|a, b| (price(a), &a.name).cmp(&(price(b), &b.name)));
         if !self.bounds.own_sizes.is_empty() {
+            sort_by_price(&mut allowed);
             return allowed;
         }
-
-        let wants_gpus = self.capacity.gpu_milli > 0;
-        allowed.retain(|size| {
-            let has_gpus = size.capacity.gpu_milli > 0;
-            size.capacity.fits(&self.capacity) && has_gpus == wants_gpus && size.name != THIS_MACHINE
-        });
-        spread_over_families(&allowed, if self.has_offers { FAMILIES } else { agreed::SIZES })
+        list_suitable_sizes(allowed, &self.capacity, if self.has_offers { FAMILIES } else { agreed::SIZES })
     }
-}
-
-/// Returns the first size of `max_families` families, so that there are alternatives when one is out of quota or stock, and
-/// then further sizes of these families.
-fn spread_over_families(sizes: &[VmSize], max_families: usize) -> Vec<VmSize> {
-    let mut families = BTreeSet::new();
-    let (first, mut larger): (Vec<&VmSize>, Vec<&VmSize>) =
-        sizes.iter().partition(|size| families.len() < max_families && families.insert(size.family.as_str()));
-    larger.retain(|size| families.contains(size.family.as_str()));
-
-    // Each capacity comes once before any comes twice, or the list would end with the next size of every family.
-    let mut capacities =
-        BTreeSet::from_iter(first.iter().map(|size| (size.capacity.gpu_milli, size.capacity.vcpu)));
-    let (new, repeated): (Vec<&VmSize>, Vec<&VmSize>) =
-        larger.into_iter().partition(|size| capacities.insert((size.capacity.gpu_milli, size.capacity.vcpu)));
-    first.into_iter().chain(new).chain(repeated).take(agreed::SIZES).cloned().collect()
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+    use std::collections::BTreeSet;
     use tidegate_provider::Catalogue;
 
     fn list_offered(vcpu: u32, memory_mib: u64, gpu_milli: u32) -> Vec<VmSize> {
