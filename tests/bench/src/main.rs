@@ -6,6 +6,7 @@
 
 mod allocator;
 mod bare;
+mod bills;
 mod cluster_simulations;
 mod connection;
 mod cpu;
@@ -72,6 +73,7 @@ const MEASUREMENTS: &[(&str, Measure)] = &[
     ("plan", cluster_simulations::measure),
     ("overload", cluster_simulations::overload),
     ("philly_yields", philly::measure),
+    ("bills", bills::measure),
     ("quorum", quorum::measure),
     ("failover", failover::measure),
     ("pipeline_chain", pipelines::chain),
