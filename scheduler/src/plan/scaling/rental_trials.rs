@@ -112,6 +112,12 @@ pub(super) fn choose_rentals(
         // If the trial cannot tell, the counts stand.
         let mut trial =
             base.get_or_insert_with(|| PlacementTrial::of_pool(input, queues, elastic, plan)).clone();
+
+        // The nodes that are coming are ready first, and only a gang's claim makes runs wait for the new ones.
+        if !has_rental && supply.coming > 0 {
+            trial.boot_nodes(id);
+            trial.settle(id);
+        }
         let Some(outcome) = trial.try_rental(id, for_gangs + for_singles + wanted.elastic) else {
             return wanted;
         };
