@@ -3,7 +3,7 @@
 
 use crate::checkers::{AppliedEntry, Checker};
 use crate::coverage::Coverage;
-use crate::naive::offers::is_serverless;
+use crate::naive::offers::find_cheapest;
 use crate::naive::run_quota::NaiveRunQuota;
 use crate::naive::runs::{requestable_nodes, startable};
 use std::collections::BTreeMap;
@@ -31,12 +31,21 @@ fn is_late(run: &Run, now: Millis) -> bool {
     startable(run) > 0 && deadline.is_some_and(|deadline| run.queued.after(deadline) < now)
 }
 
-/// Returns `true` if the VMs of `pool` are as large as those of `from`, and neither their price nor their GPUs far exceed them.
-fn is_alike(pool: &Pool, from: &Pool) -> bool {
-    let [new, old] = [pool, from].map(|pool| &pool.settings.size);
-    new.capacity.fits(&old.capacity)
-        && new.capacity.gpu_milli <= 2 * old.capacity.gpu_milli
-        && new.hourly_price_micros <= 2 * old.hourly_price_micros
+/// Returns `true` if the dedicated `pool` costs at most twice the cheapest VM that the run `id` could take instead, and has
+/// at most twice the GPUs of its home.
+fn is_in_proportion(state: &State, id: RunId, run: &Run, pool: &Pool) -> bool {
+    let price = |pool: &Pool| pool.settings.size.hourly_price_micros;
+    if let Some((_, cheapest)) = find_cheapest(state, id, Tier::Dedicated) {
+        return state.is_offered_to(id, pool) && price(pool) <= 2 * cheapest.size.hourly_price_micros;
+    }
+
+    let Some(from) = state.pool(run.pool) else { return false };
+    let home = state.home_pool(id).and_then(|home| state.pool(home)).unwrap_or(from);
+    let mut others = state.pools().map(|(_, other)| other).filter(|other| {
+        other.settings.tier == Tier::Dedicated && other.capacity().fits(from.capacity()) && price(other) > 0
+    });
+    pool.capacity().gpu_milli <= 2 * home.capacity().gpu_milli
+        && others.all(|other| price(pool) <= 2 * price(other))
 }
 
 /// Returns `true` if `pool` is a dedicated pool that could take `run`: no run waits for it, and it can request a node
@@ -46,7 +55,7 @@ fn is_free_for(state: &State, run: &Run, id: PoolId, pool: &Pool, now: Millis) -
     pool.settings.tier == Tier::Dedicated
         && pool.workspace == run.workspace
         && !has_failed
-        && state.pool(run.pool).is_some_and(|from| is_alike(pool, from))
+        && state.pool(run.pool).is_some_and(|from| pool.capacity().fits(from.capacity()))
         && !state.runs().iter().any(|(_, other)| other.pool == id && startable(other) > 0)
         && requestable_nodes(state, id, now) >= run.elements.count()
 }
@@ -60,7 +69,7 @@ fn late(state: &State, now: Millis) -> BTreeMap<RunId, PoolId> {
     let admits = |run: RunId, id: PoolId, pool: &Pool| {
         let may_use = |team| state.check_team(state.owner(run), &pool.settings.workspace, Some(team)).is_ok();
         state.pool_options(id).rules.is_empty()
-            && (!is_serverless(state, run) || state.is_offered_to(run, pool))
+            && state.run(run).is_some_and(|late| is_in_proportion(state, run, late, pool))
             && pool.settings.team.as_deref().is_none_or(may_use)
             && !NaiveRunQuota::for_pass(state, state.moment()).forbids(state, run, pool)
     };
