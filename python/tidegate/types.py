@@ -364,12 +364,14 @@ class RunSettings(TypedDict):
     begin: NotRequired[Timestamp | None]
     code_times: NotRequired[str | None]
     cross_bookings: NotRequired[bool | None]
+    dedicated_after_seconds: NotRequired[int | None]
     distinct_machines: NotRequired[bool]
     exclude_machines: NotRequired[list[str]]
     gpu_memory_mib: NotRequired[int | None]
     keep_files: NotRequired[int | None]
     keep_until: NotRequired[Timestamp | None]
     machines: NotRequired[list[str]]
+    max_price: NotRequired[float | None]
     outputs_removed_after: NotRequired[Timestamp | None]
     partition: NotRequired[str | None]
     partitions: NotRequired[list[str]]
@@ -459,6 +461,15 @@ class NeedView(TypedDict):
     whole_node: bool
 
 
+class RunVmView(TypedDict):
+    account: NotRequired[str | None]
+    hourly_part: NotRequired[float | None]
+    hourly_price: NotRequired[float | None]
+    size: str
+    tier: str
+    zone: NotRequired[str | None]
+
+
 class RunDetails(RunSummary, RunSettings):
     after: NotRequired[list[AfterView]]
     attempts: list[AttemptView]
@@ -487,11 +498,13 @@ class RunDetails(RunSummary, RunSettings):
     properties: dict[str, str | None]
     protected: NotRequired[bool]
     remote_outputs: NotRequired[list[str]]
+    resumes: NotRequired[bool]
     retries: int
     save_count: NotRequired[int | None]
     tags: dict[str, str | None]
     team: NotRequired[str | None]
     unconfirmed_yields: NotRequired[int]
+    vm: NotRequired[RunVmView | None]
 
 
 class RunStatus(TypedDict):
