@@ -144,7 +144,8 @@ is_on() { within 60 holds "x['vm']['tier'] == '$1' and 'checkpointed_at' in x" r
 price() { value 'x["vm"]["hourly_part"]' run show thrifty; }
 check "it trains on a spot VM" is_on low_priority
 show quota set standardDSv5Family 0 --tier low_priority
-check "without spot VMs, it goes on on a dedicated one" is_on dedicated
+show drill evict --pool serverless-Standard_D2s_v5-low-priority --rate 300%/s --max-time 20s --notice 1s --at-most 1
+check "without spot VMs, it continues on a dedicated one" is_on dedicated
 dear=$(price)
 show quota set standardDSv5Family none --tier low_priority
 check "it is back on a spot VM" is_on low_priority

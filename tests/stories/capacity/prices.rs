@@ -45,7 +45,10 @@ fn a_run_waits_rather_than_pay_more_than_its_bound() -> Result<()> {
     run_line(&cluster, "submit --name eager --team nlp --cpus 2 --max-price 1.01 --wait -- true")?;
     ensure!(cluster.run("eager")?["pool"] == "serverless-Standard_E16s_v5");
     let explanation = run_line(&cluster, "run explain thrifty")?;
-    ensure!(explanation.contains("thrifty is queued") && !explanation.contains("compute="), "{explanation}");
+    ensure!(
+        explanation.contains("thrifty is queued") && !explanation.contains("=serverless"),
+        "{explanation}"
+    );
     Ok(())
 }
 
@@ -99,6 +102,8 @@ fn a_run_that_has_resumed_on_a_dedicated_vm_returns_to_spot() -> Result<()> {
     ensure!(first["vm"]["tier"] == "low_priority" && first.get("resumes").is_none(), "{first}");
 
     run_line(&cluster, "quota set all 0 --tier low_priority")?;
+    let pool = format!("serverless-{SIZE}-low-priority");
+    run_line(&cluster, &format!("drill evict --pool {pool} --rate 300%/s --notice 1s --at-most 1"))?;
     let away = wait_for(&cluster, "train", "the resumption", |run| run["resumes"] == true)?;
     ensure!(away["vm"]["tier"] == "dedicated", "{away}");
 
