@@ -65,7 +65,10 @@ fn late(state: &State, now: Millis) -> BTreeMap<RunId, PoolId> {
     let is_cheap = |run: &Run| {
         state.pool(run.pool).is_some_and(|pool| pool.settings.tier == Tier::LowPriority && !pool.deleting)
     };
-    let late = state.runs().iter().filter(|(_, run)| is_late(run, now) && is_cheap(run));
+    // A move takes slots of the workspace, which claims, gangs and booting nodes may hold.
+    let has_slots =
+        |run: &Run| state.workspace_of(run.workspace).is_some_and(|own| own.limits.max_running.is_none());
+    let late = state.runs().iter().filter(|(_, run)| is_late(run, now) && is_cheap(run) && has_slots(run));
     let admits = |run: RunId, id: PoolId, pool: &Pool| {
         let may_use = |team| state.check_team(state.owner(run), &pool.settings.workspace, Some(team)).is_ok();
         state.pool_options(id).rules.is_empty()

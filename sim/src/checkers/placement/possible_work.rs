@@ -214,6 +214,13 @@ fn scan(state: &State, id: PoolId, pool: &Pool, context: &ScanContext<'_>) -> Op
     scan_queue(state, id, pool, context)
 }
 
+/// Returns `true` if the runs whose nodes boot in another pool may take the slots or the quota that a rental would need.
+fn may_yield_to_booting_nodes(state: &State, id: PoolId, pool: &Pool) -> bool {
+    let has_limit = state.workspace_of(pool.workspace).is_some_and(|own| own.limits.max_running.is_some());
+    (has_limit || state.run_quota().covers(&pool.settings))
+        && state.nodes().any(|(_, node)| node.pool != id && node.is_coming())
+}
+
 /// Returns a start or a request for nodes that the waiting runs of `pool` certainly call for.
 fn scan_queue(state: &State, id: PoolId, pool: &Pool, context: &ScanContext<'_>) -> Option<Admissible> {
     let ScanContext { now, wall, timeout, .. } = *context;
@@ -242,6 +249,9 @@ fn scan_queue(state: &State, id: PoolId, pool: &Pool, context: &ScanContext<'_>)
     };
     if let Some(first) = fitting.iter().find(is_first) {
         return Some(Admissible::Place(first.id));
+    }
+    if may_yield_to_booting_nodes(state, id, pool) {
+        return None;
     }
     if pool.offer.is_some() {
         return find_unserved_run(state, pool, now).map(Admissible::Grow);

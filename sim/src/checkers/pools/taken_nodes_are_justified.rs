@@ -54,6 +54,14 @@ fn find_max_held(state: &State, to: PoolId, on_its_way: i64) -> i64 {
     if on_its_way > 0 { on_its_way + i64::from(sizes.max().unwrap_or(1)) - 1 } else { 0 }
 }
 
+/// Returns whether `node` gives way within a serverless queue. The order of the runs decides there, and `to` only stands in
+/// for an offer that has no pool yet.
+fn is_within_queue(state: &State, node: NodeId, to: PoolId) -> bool {
+    let find_team = |id: PoolId| Some(&state.pool(id)?.offer.as_ref()?.team);
+    let from = state.node(node).and_then(|node| find_team(node.pool));
+    from.is_some() && from == find_team(to)
+}
+
 /// Checks the nodes that are taken for a pool.
 fn judge(state: &State, to: PoolId, taken: &TakenNodes, others: &OtherNodes) -> Result<(), String> {
     let OtherNodes { released, stay } = others;
@@ -102,10 +110,7 @@ fn judge(state: &State, to: PoolId, taken: &TakenNodes, others: &OtherNodes) -> 
         let from =
             state.node(*node).map(|node| node.pool).filter(|from| *from != to).ok_or("it is its own")?;
         let giver = &state.pool(from).ok_or("its pool is gone")?.settings;
-
-        // Within a serverless queue, the order of the runs decides, and not the shares of their pools.
-        let has_offer = |id: PoolId| state.pool(id).is_some_and(|pool| pool.offer.is_some());
-        if is_idle(node) || (has_offer(from) && has_offer(to) && giver.team == pool.team) {
+        if is_idle(node) {
             continue;
         }
         let is_one = giver.workspace == pool.workspace && giver.team == pool.team;
@@ -155,7 +160,9 @@ impl Checker for TakenNodesAreJustified {
         }
         // Nodes that are taken for another pool or granted in the same pass change a pool's shortfall. So check only
         // entries that take nodes for a single pool and request none.
-        if let Some((pool, taken)) = pools.first_key_value().filter(|_| pools.len() == 1 && !has_request) {
+        if let Some((pool, taken)) = pools.first_key_value().filter(|_| pools.len() == 1 && !has_request)
+            && !taken.fair_share.iter().any(|node| is_within_queue(at.before, *node, *pool))
+        {
             let judged = judge(at.before, *pool, taken, &others);
             problems.extend(
                 judged.err().map(|why| format!("S10 taken nodes: entry {}: for {pool}: {why}", at.index)),

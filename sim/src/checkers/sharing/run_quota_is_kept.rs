@@ -72,7 +72,7 @@ fn find_excess(at: &AppliedEntry<'_>, starts: &[StartStep], coverage: &mut Cover
         quota.charge(*id, pool, &parts, None);
         with_claims.charge(*id, pool, &parts, None);
         for meter in quota.meters.iter().filter(|meter| meter.measure(*id, pool, &parts) > 0) {
-            if let Some(holder) = meter.find_overfull_holder(*id) {
+            if let Some(holder) = meter.find_overfull_holder(*id).filter(|_| !is_prepaid) {
                 return Some(format!(
                     "with {id} on {places:?}, {holder:?} occupies more GPUs than {:?} allow",
                     meter.accounts

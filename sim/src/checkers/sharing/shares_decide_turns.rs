@@ -39,7 +39,16 @@ fn is_rival(state: &State, pool: &Pool, other: &WaitingRun<'_>, started: &Waitin
 fn find_wrong_turn(at: &AppliedEntry<'_>, steps: &[StartStep], coverage: &mut Coverage) -> Option<String> {
     let (state, id) = (at.before, at.before.run(steps.first()?.run)?.pool);
     let pool = state.pool(id).filter(|pool| pool.settings.order != QueueOrder::Strict)?;
-    if state.claims().next().is_some() || is_restricted(state, id, at.after.wall()) {
+
+    // The serverless queue also starts runs on the VMs of other pools, and has one order for all of them.
+    let starts_elsewhere = |step: &StartStep| {
+        let host = step.places.first().and_then(|place| state.node(place.node));
+        host.map(|node| node.pool) != state.run(step.run).map(|run| run.pool)
+    };
+    if steps.iter().any(starts_elsewhere)
+        || state.claims().next().is_some()
+        || is_restricted(state, id, at.after.wall())
+    {
         return None;
     }
     let (mut waiting, quota) =

@@ -75,7 +75,7 @@ impl PoolPlacement<'_, '_> {
         }
 
         // Count what really runs: the attempts, and the starts of this pass.
-        let mut quota = state.run_quota().clone();
+        let mut quota = state.copy_quota_with_devices();
         let mut room = workspace.room() as usize;
         for (id, started) in plan.list_starts() {
             let Some(run) = state.run(id).filter(|run| run.workspace == self.pool.workspace) else {
