@@ -149,7 +149,7 @@ impl Index {
 
     fn refresh_run(&mut self, id: RunId, state: &State) {
         let run = state.run(id);
-        let waits_for_a_time = |run: &Run| run.startable() > 0 && state.find_spot_patience(id).is_some();
+        let waits_for_a_time = |run: &Run| run.startable() > 0 && state.find_spot_timeout(id).is_some();
         if run.is_some_and(|run| run.is_timed() || waits_for_a_time(run)) {
             self.runs_with_deadline.insert(id, ())
         } else {

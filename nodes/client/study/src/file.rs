@@ -72,8 +72,11 @@ pub fn list_named_files(path: &Path) -> Result<Vec<PathBuf>, PlanError> {
         if let PlanWorkload::Trace { path, .. } = &spec.workload {
             files.push(folder.join(path));
         }
-        let markets =
-            spec.pools.iter().map(|pool| &pool.market).chain(spec.serverless.iter().map(|it| &it.market));
+        let markets = spec
+            .pools
+            .iter()
+            .map(|pool| &pool.market)
+            .chain(spec.serverless.iter().map(|serverless| &serverless.market));
         for reason in markets.flat_map(PlanMarket::list_evictions) {
             if let PlanEvictions::Trace { path, .. } = reason {
                 files.push(folder.join(path));

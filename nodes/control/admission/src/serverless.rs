@@ -58,7 +58,7 @@ pub(crate) async fn convert(
 
     let name = request.name.clone();
     let resumes = find_resumes(&request.job);
-    let patience = request.job.tidegate.dedicated_after.and_then(DedicatedAfter::seconds);
+    let timeout = request.job.tidegate.dedicated_after.and_then(DedicatedAfter::seconds);
     let mut others = Vec::new();
     let mut checked = job::convert(request, |job: &CommandJob, tier: tidegate_spec::Tier, need: &Need| {
         let search = SizeSearch::new(controller, (job, need), &bounds, has_offers)?;
@@ -71,7 +71,7 @@ pub(crate) async fn convert(
     submit.settings.other_accounts = others;
     if has_offers {
         submit.settings.resumes = resumes;
-        submit.settings.dedicated_after_time = patience.map(Millis::seconds);
+        submit.settings.dedicated_after_time = timeout.map(Millis::seconds);
     }
     if has_offers && submit.scheduling.serverless.is_some() {
         submit.settings.price_bound.max = bounds.max_price();
@@ -91,8 +91,8 @@ pub(crate) async fn convert(
 /// Returns a key of `job` that the core of an earlier machine version would ignore.
 fn find_key_of_offers(job: &CommandJob) -> Option<&'static str> {
     let keys = &job.tidegate;
-    let patience = keys.dedicated_after.and_then(DedicatedAfter::seconds);
-    let others = keys.resumes.map(|_| "tidegate.resumes").or(patience.map(|_| "tidegate.dedicated_after"));
+    let timeout = keys.dedicated_after.and_then(DedicatedAfter::seconds);
+    let others = keys.resumes.map(|_| "tidegate.resumes").or(timeout.map(|_| "tidegate.dedicated_after"));
     keys.find_bounding_key().or(others)
 }
 

@@ -85,8 +85,11 @@ async fn confirm_all(app: &Services, examined: &mut ExaminedSaves) -> ReconcileR
     candidates.extend(list_unproven_on_vms(&state));
     drop(state);
 
-    let saves = ExaminedSaves::from_iter(candidates.iter().filter_map(|it| Some((it.fence, it.save?))));
-    candidates.retain(|it| it.save.is_none_or(|save| !examined.contains(&(it.fence, save))));
+    let saves = ExaminedSaves::from_iter(
+        candidates.iter().filter_map(|candidate| Some((candidate.fence, candidate.save?))),
+    );
+    candidates
+        .retain(|candidate| candidate.save.is_none_or(|save| !examined.contains(&(candidate.fence, save))));
     let continued = find_continued(app, &candidates).await?;
 
     let mut confirmed = BTreeSet::new();
@@ -108,8 +111,10 @@ async fn find_continued(
     app: &Services,
     candidates: &[ResumptionCandidate],
 ) -> ReconcileResult<BTreeSet<Fence>> {
-    let restarts = candidates.iter().filter(|it| it.is_restart);
-    let restarts = Vec::from_iter(restarts.map(|it| (it.workspace.clone(), it.run, it.fence)));
+    let restarts = candidates.iter().filter(|candidate| candidate.is_restart);
+    let restarts = Vec::from_iter(
+        restarts.map(|candidate| (candidate.workspace.clone(), candidate.run, candidate.fence)),
+    );
     if restarts.is_empty() {
         return Ok(BTreeSet::new());
     }

@@ -143,7 +143,7 @@ pub(crate) fn find_urgency(
     plan: &mut Plan,
 ) -> Urgency {
     let mut urgency = Urgency::None;
-    if let Some(time) = input.state.find_spot_patience(id) {
+    if let Some(time) = input.state.find_spot_timeout(id) {
         let due = waiting_since(run).after(time);
         if due <= input.now {
             urgency = Urgency::Behind;

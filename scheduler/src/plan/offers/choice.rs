@@ -62,7 +62,7 @@ pub(super) fn choose_tiers(input: &PlanInput<'_>, id: RunId, run: &Run, plan: &m
         Some(offer) => state.offer(*offer).map(|offer| offer.tier),
         None => state.pool(run.pool).map(|pool| pool.settings.tier),
     };
-    let may_leave = run.is_tired() || run.is_timed() || state.find_spot_patience(id).is_some();
+    let may_leave = run.is_tired() || run.is_timed() || state.find_spot_timeout(id).is_some();
 
     let (tiers, awaits_spot): (&[Tier], bool) = if asked != Some(LowPriority) {
         (&[Dedicated], false)
@@ -133,7 +133,7 @@ impl<'a> RunChoice<'a> {
 
     /// Lists the offers that the run takes when it wants `tier`.
     pub(super) fn list_offers(&self, tier: Tier) -> impl Iterator<Item = &SuitableOffer<'a>> {
-        self.offers.iter().filter(move |it| it.offer.tier() == tier || it.undercuts_spot)
+        self.offers.iter().filter(move |candidate| candidate.offer.tier() == tier || candidate.undercuts_spot)
     }
 
     /// Returns when the run would end on a new VM of `offer`.
@@ -195,14 +195,15 @@ impl<'a> RunChoice<'a> {
     /// Lists what the run may rent in `tier`, the cheapest first.
     pub(super) fn list_options(&self, tier: Tier) -> Vec<RentalOption<'a>> {
         let state = self.input.state;
-        let is_within_bound = |it: &&SuitableOffer<'a>| {
-            let max_price = state.find_serverless_terms(&it.offer.account.region).max_price;
+        let is_within_bound = |candidate: &&SuitableOffer<'a>| {
+            let max_price = state.find_serverless_terms(&candidate.offer.account.region).max_price;
             let is_named = state.list_offers(self.id).is_empty();
-            (is_named || max_price.is_none_or(|max| it.offer.price <= max))
-                && self.accepts_vm(it, it.offer.capacity())
+            (is_named || max_price.is_none_or(|max| candidate.offer.price <= max))
+                && self.accepts_vm(candidate, candidate.offer.capacity())
         };
-        let mut options =
-            Vec::from_iter(self.list_offers(tier).filter(is_within_bound).map(|it| self.rate(&it.offer)));
+        let mut options = Vec::from_iter(
+            self.list_offers(tier).filter(is_within_bound).map(|candidate| self.rate(&candidate.offer)),
+        );
         options.sort_by_key(|option| (option.cost, option.offer.price));
         options
     }

@@ -53,8 +53,11 @@ pub(crate) fn find_offer_obstacles(
 
     let earlier = plan.kept_rentals.iter().take_while(|kept| kept.run != id);
     let mut rivals = earlier.filter(|kept| find_owner(input, kept.run) == Some(owner));
-    let kept = rivals
-        .find(|kept| options.iter().any(|it| kept.binds(&it.offer.account, choice.predict_end(&it.offer))));
+    let kept = rivals.find(|kept| {
+        options
+            .iter()
+            .any(|candidate| kept.binds(&candidate.offer.account, choice.predict_end(&candidate.offer)))
+    });
     found.kept_for = kept.map(|kept| kept.run);
 
     let mut has_room = false;
@@ -82,18 +85,20 @@ pub(crate) fn find_offer_obstacles(
     }
 
     let suitable = tiers.iter().flat_map(|tier| choice.list_offers(*tier));
-    let dear = suitable.filter(|it| !choice.accepts_vm(it, it.offer.capacity())).filter_map(|it| {
-        let (offer, vms) = (&it.offer, members.div_ceil(choice.rate(&it.offer).per_vm));
-        let size = offer.pool.settings.size.clone();
-        let is_rentable = !market.is_distrusted(offer) && market.count_room(offer, Millis::NEVER) >= vms;
-        let part = (size.hourly_price_micros * vms).div_ceil(members);
-        (is_rentable && part > 0).then(|| DearOffer {
-            size,
-            part,
-            bound: it.bound,
-            boot_time: offer.pool.usual_boot_time(),
-        })
-    });
+    let dear = suitable
+        .filter(|candidate| !choice.accepts_vm(candidate, candidate.offer.capacity()))
+        .filter_map(|candidate| {
+            let (offer, vms) = (&candidate.offer, members.div_ceil(choice.rate(&candidate.offer).per_vm));
+            let size = offer.pool.settings.size.clone();
+            let is_rentable = !market.is_distrusted(offer) && market.count_room(offer, Millis::NEVER) >= vms;
+            let part = (size.hourly_price_micros * vms).div_ceil(members);
+            (is_rentable && part > 0).then(|| DearOffer {
+                size,
+                part,
+                bound: candidate.bound,
+                boot_time: offer.pool.usual_boot_time(),
+            })
+        });
     found.beyond_bound = dear.min_by_key(|offer| offer.part);
     found
 }

@@ -182,7 +182,7 @@ impl<'a, 'p> QueueServer<'a, 'p> {
             let Some(mut rest) = turn.rest.or_else(|| self.begin_demand(lane, &min)) else { continue };
             let id = rest.run();
             let Some(run) = must_exist(self.input.state.run(id)) else { continue };
-            if run.is_timed() || run.is_tired() || self.input.state.find_spot_patience(id).is_some() {
+            if run.is_timed() || run.is_tired() || self.input.state.find_spot_timeout(id).is_some() {
                 visited.insert(id);
             }
 

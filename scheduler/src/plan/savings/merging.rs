@@ -231,7 +231,7 @@ impl<'a> Merges<'a> {
             let offer = offers
                 .iter()
                 .take_while(|offer| pays(vms, offer.price))
-                .find(|it| self.holds_all(it, tenants))?;
+                .find(|offer| self.holds_all(offer, tenants))?;
             let saving = vms.iter().map(|vm| vm.price).sum::<u64>() - offer.price;
             Some((saving, share_saving(vms, offer.price), Rc::clone(offer)))
         };

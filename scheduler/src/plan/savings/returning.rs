@@ -23,7 +23,7 @@ use crate::time::Millis;
 use std::collections::BTreeMap;
 
 /// The least time for which a VM waits for a save that is late.
-const MIN_PATIENCE: Millis = Millis::seconds(120);
+const MIN_SAVE_TIMEOUT: Millis = Millis::seconds(120);
 /// The time by which a VM may be expected to be ready after the save. A save stays fresh a little longer.
 const MAX_LATENESS: Millis = Millis::seconds(10);
 /// The number of boot times that a run with a stated time must have left for a return to pay.
@@ -56,7 +56,7 @@ impl NextSave {
 
     /// Returns the time at which the save is given up.
     fn find_end(self) -> Millis {
-        self.at.after(MIN_PATIENCE.max(Millis(self.interval.0 / 4)))
+        self.at.after(MIN_SAVE_TIMEOUT.max(Millis(self.interval.0 / 4)))
     }
 
     /// Returns whether a VM of `pool` that is requested at `now` meets this save, or one that follows as closely.
@@ -256,8 +256,9 @@ impl<'a> Returns<'a> {
         let wanted = self.wanted.get(&id).copied().unwrap_or(0);
         let open = self.growth.get_or_insert_with(|| Growth::of(self.input)).nodes(id, pool);
         let who = Eligibility::new(unit.id, &demand);
-        let has_quota =
-            || unit.imagine_in(self.input, self.index, (id, pool), |it| it.has_quota(&who, &demand));
+        let has_quota = || {
+            unit.imagine_in(self.input, self.index, (id, pool), |scenario| scenario.has_quota(&who, &demand))
+        };
         if !save.is_met(pool, now) || wanted + nodes > open || !has_quota() {
             return false;
         }

@@ -138,7 +138,7 @@ impl State {
     }
 
     /// Returns the time that the run `id` waits for a low-priority VM before it may take a dedicated one, if it has one.
-    pub(crate) fn find_spot_patience(&self, id: RunId) -> Option<Millis> {
+    pub(crate) fn find_spot_timeout(&self, id: RunId) -> Option<Millis> {
         self.settings(id)?.dedicated_after_time
     }
 

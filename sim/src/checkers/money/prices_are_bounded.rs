@@ -29,8 +29,7 @@ fn is_affordable(state: &State, id: PoolId, pool: &Pool) -> bool {
 
 /// Returns whether the VMs that the entry requests for `id` may be for runs that move in order to save money.
 fn is_for_savings(at: &AppliedEntry<'_>, id: PoolId, pool: &Pool) -> bool {
-    let is_target =
-        |command: &Command| matches!(command, Command::Plan(PlanCommand::Relocate(it)) if it.pool == id);
+    let is_target = |command: &Command| matches!(command, Command::Plan(PlanCommand::Relocate(relocation)) if relocation.pool == id);
     at.commands.iter().any(is_target) || count_returning(at.before, pool) > 0
 }
 

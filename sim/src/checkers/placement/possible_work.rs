@@ -282,8 +282,9 @@ fn scan_queue(state: &State, id: PoolId, pool: &Pool, context: &ScanContext<'_>)
 /// Returns a serverless run of the workspace of `pool`, if no VM is on its way although each waiting run could rent its
 /// cheapest offer.
 fn find_unserved_run(state: &State, pool: &Pool, now: Millis) -> Option<RunId> {
-    let is_of_queue =
-        |id: PoolId| state.pool(id).is_some_and(|it| it.offer.is_some() && it.workspace == pool.workspace);
+    let is_of_queue = |id: PoolId| {
+        state.pool(id).is_some_and(|other| other.offer.is_some() && other.workspace == pool.workspace)
+    };
     let could_rent = |id: RunId, run: &Run| {
         let (offer, cheapest) = find_cheapest(state, id, find_asked_tier(state, id)?)?;
         let team = state.find_renting_team(run.workspace, run.team());
@@ -295,7 +296,7 @@ fn find_unserved_run(state: &State, pool: &Pool, now: Millis) -> Option<RunId> {
         Some(
             is_plain
                 && is_free
-                && find_cheapest(state, id, Tier::Dedicated).is_none_or(|(it, _)| it == offer),
+                && find_cheapest(state, id, Tier::Dedicated).is_none_or(|(other, _)| other == offer),
         )
     };
 

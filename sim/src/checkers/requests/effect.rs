@@ -97,7 +97,8 @@ fn check_job(submit: &Submit, differs: &Difference, before: &State, after: &Stat
     if let RequestEffect::Made(run) = effect {
         settings.other_accounts.clear();
         settings.offers = after.list_offers(run).to_vec();
-        settings.suitable_pools = after.settings(run).map(|it| it.suitable_pools.clone()).unwrap_or_default();
+        settings.suitable_pools =
+            after.settings(run).map(|stored| stored.suitable_pools.clone()).unwrap_or_default();
     }
     has_settings(effect, &settings, after)
 }

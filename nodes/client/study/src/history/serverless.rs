@@ -84,7 +84,8 @@ pub(super) fn add_accounts(
     };
 
     let to_micros = |dollars: f64| (dollars * 1e6).round() as u64;
-    for provider in providers.into_iter().filter(|it| rented.iter().any(|(pool, _)| pool.location == it.name))
+    for provider in
+        providers.into_iter().filter(|provider| rented.iter().any(|(pool, _)| pool.location == provider.name))
     {
         scenario.accounts.push(PlannedAccount {
             max_vms: provider.max_vms,

@@ -12,9 +12,9 @@ impl<'a> QueueServer<'a, '_> {
         let tiers = choose_tiers(self.input, id, run, &mut self.pass.plan).tiers;
         let members = u64::from(run.demand().members);
         let mut choice = RunChoice::new(self.input, &mut self.market, (id, run), members);
-        choice.offers.retain(|it| self.count_allowed(id, run, &it.offer.pool) > 0);
+        choice.offers.retain(|candidate| self.count_allowed(id, run, &candidate.offer.pool) > 0);
 
-        let rated = choice.offers.iter().map(|it| choice.rate(&it.offer));
+        let rated = choice.offers.iter().map(|candidate| choice.rate(&candidate.offer));
         let missing =
             BTreeMap::from_iter(rated.map(|option| (option.offer.id, self.count_missing(&choice, &option))));
         let count_vms = |option: &RentalOption<'_>| missing[&option.offer.id];

@@ -34,7 +34,7 @@ impl<'a> QueueServer<'a, '_> {
         }
 
         let mut choice = RunChoice::new(self.input, &mut self.market, (id, run), crowd);
-        choice.offers.retain(|it| self.count_allowed(id, run, &it.offer.pool) > 0);
+        choice.offers.retain(|candidate| self.count_allowed(id, run, &candidate.offer.pool) > 0);
         if self.is_refused_by_new_nodes(id) {
             return Served::Blocked;
         }
@@ -113,7 +113,7 @@ impl<'a> QueueServer<'a, '_> {
         let found =
             RoomSearch { input, nodes: self.nodes, taken: &self.taken, ledger: &self.pass.growth.quota }
                 .find(choice, tier);
-        choice.offers.retain(|it| !found.futile.contains(&it.offer.id));
+        choice.offers.retain(|candidate| !found.futile.contains(&candidate.offer.id));
 
         let (offer, place) = found.best?;
         self.start((id, run), offer, place)
@@ -162,10 +162,10 @@ impl<'a> QueueServer<'a, '_> {
         elements: u64,
         max_vms: u64,
     ) -> Option<Served> {
-        let suitable = choice.list_offers(tier).find(|it| {
-            let part = choice.demand.need.on(it.offer.capacity());
-            let free = self.coming.get(&it.offer.id).and_then(|room| room.find_fullest(&part));
-            free.is_some_and(|free| choice.accepts_vm(it, &free))
+        let suitable = choice.list_offers(tier).find(|candidate| {
+            let part = choice.demand.need.on(candidate.offer.capacity());
+            let free = self.coming.get(&candidate.offer.id).and_then(|room| room.find_fullest(&part));
+            free.is_some_and(|free| choice.accepts_vm(candidate, &free))
         })?;
         self.take_coming_room((choice.id, choice.run), &suitable.offer, elements, max_vms)
     }

@@ -145,7 +145,7 @@ impl<'a> Merges<'a> {
                 // A size that a job has named may not suit other programs, as one with Arm processors.
                 let is_general = state
                     .settings(attempt.slot.run)
-                    .is_some_and(|it| !it.offers.is_empty() && !it.price_bound.is_stated);
+                    .is_some_and(|settings| !settings.offers.is_empty() && !settings.price_bound.is_stated);
                 attempt.resources.gpu_milli > 0 && attempt.stopping.is_none() && is_settled && is_general
             })
     }
