@@ -12,6 +12,8 @@ use std::fmt;
 
 /// The number of sizes that a sentence names.
 const NAMED_SIZES: usize = 3;
+/// The price below which cents are too coarse to tell a bound from the price that exceeds it.
+const SMALL_PRICE: u64 = 50_000;
 
 /// Returns the reasons of the run `id` that lie beyond its `pool`. There are none unless that holds an offer.
 pub(super) fn find_offer_reasons(
@@ -62,17 +64,22 @@ pub(in crate::forecast) fn write_offer_reason(f: &mut fmt::Formatter<'_>, blocke
         Blocker::KeptRental { run } => write!(f, "the next VM is rented for run {run}, which is ahead of it"),
         Blocker::PriceBound { size, hourly_micros, bound_micros, boot_ms } => {
             // Round up, so that the value that is named is enough.
-            let price = money(hourly_micros.next_multiple_of(10_000));
+            let step = if *hourly_micros < SMALL_PRICE { 100 } else { 10_000 };
+            let price = format_price(hourly_micros.next_multiple_of(step));
             write!(
                 f,
                 "it may cost {} an hour; with `tidegate.max_price: {}` it could start in about {} on {size}, at {price} an hour",
-                money(*bound_micros),
+                format_price(*bound_micros),
                 price.trim_start_matches('$'),
-                format_span(*boot_ms),
+                format_span((*boot_ms).max(1000)),
             )
         }
         _ => Ok(()),
     }
+}
+
+fn format_price(micros: u64) -> String {
+    if micros < SMALL_PRICE { format!("$0.{:04}", micros / 100) } else { money(micros) }
 }
 
 fn format_sizes(sizes: &[String]) -> String {

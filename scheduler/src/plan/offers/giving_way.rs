@@ -10,7 +10,7 @@ use crate::plan::pass::{Plan, PlanInput};
 use crate::plan::scaling::scale::min_nodes;
 use crate::state::nodes::Node;
 use crate::state::pools::Pool;
-use crate::state::quota::Quota;
+use crate::state::quota::{Account, Quota};
 use crate::state::runs::Run;
 use crate::time::Millis;
 use std::cmp::Reverse;
@@ -87,10 +87,15 @@ impl<'a> DonorSearch<'a, '_> {
             until = until.max(node.clears);
         }
 
-        let scope = match market.quota.rivals(&offer.account) {
-            _ if lacks_money => KeptScope::Region,
-            Some(_) => KeptScope::Family,
-            None => KeptScope::Tier,
+        // A family without a name has no quota of its own, so this is the room under the quota for all families.
+        let any_family = Account { family: String::new(), ..offer.account.clone() };
+        let room = market.quota.room(&any_family, offer.capacity().vcpu.into(), self.input.moment());
+        let scope = if lacks_money {
+            KeptScope::Region
+        } else if room < vms {
+            KeptScope::Tier
+        } else {
+            KeptScope::Family
         };
         let kept = KeptRental { run: id, account: offer.account.clone(), scope, until };
         plan.kept_rentals.push(kept.clone());

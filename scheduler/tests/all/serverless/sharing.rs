@@ -2,9 +2,10 @@
 
 use super::support::{Sky, job, size};
 use crate::manual_cluster::select;
-use tidegate_scheduler::command::{ClientCommand, Submit};
+use tidegate_scheduler::command::{ClientCommand, QuotaKey, Submit};
 use tidegate_scheduler::message::End;
 use tidegate_scheduler::resources::Tier::Dedicated;
+use tidegate_scheduler::state::quota::Allowance;
 use tidegate_scheduler::time::Millis;
 
 fn of_team(team: &str, mut job: Submit) -> Submit {
@@ -35,6 +36,20 @@ fn small_vms_give_way_to_a_run_of_a_higher_band() {
 
     sky.finish("large");
     assert_eq!(sky.layout(), "a8[small small] small?");
+}
+
+#[test]
+fn a_run_that_waits_for_the_quota_of_its_family_holds_up_no_other_family() {
+    let sizes = [size("a4", 4, 19), size("a8", 8, 38)];
+    let mut sky = Sky::new();
+    sky.limit("a", None, 8);
+    let all_families = QuotaKey::new("sky", Dedicated);
+    sky.send(ClientCommand::SetQuota { key: all_families, allowance: Some(Allowance::limited(100)) });
+    sky.submit(Submit { count: 100, priority: 25, ..job("small", 4, Dedicated, &sizes) });
+    sky.submit(Submit { priority: 75, ..job("large", 8, Dedicated, &sizes) });
+
+    sky.submit(job("other", 4, Dedicated, &[size("b4", 4, 19)]));
+    assert_eq!(sky.layout(), "a4[small] a4[small] b4[other] small? large?");
 }
 
 #[test]
