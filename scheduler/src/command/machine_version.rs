@@ -15,9 +15,7 @@ impl ClientCommand {
             Cmd::SetRun { settings, .. } if settings.iter().any(changes_members) => 8,
             Cmd::SetSecret { is_personal: true, .. } | Cmd::DeleteSecret { is_personal: true, .. } => 8,
             Cmd::SetPoolOptions { options, .. } if options.has_preemption_defaults() => 8,
-            Cmd::ChangeTeam(change) if change.max_price.is_some() || change.vm_sizes.is_some() => {
-                version::OFFERS
-            }
+            Cmd::ChangeTeam(change) if change.max_price.is_some() || change.vm_sizes.is_some() => 8,
             Cmd::Rental(command) => command.since(),
             Cmd::Act(_)
             | Cmd::AddController { .. }

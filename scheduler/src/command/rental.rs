@@ -10,7 +10,6 @@ use serde::{Deserialize, Serialize};
 
 /// A change to a provider account, to one of its pools, or to one of its VMs.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-#[expect(clippy::large_enum_variant, reason = "a client's command holds it in a box")]
 pub enum RentalCommand {
     /// Creates or changes an account to match the leader's configuration file.
     SetAccount {

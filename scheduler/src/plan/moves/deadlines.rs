@@ -25,7 +25,8 @@ use std::collections::BTreeMap;
 const RUNS_PER_PASS: usize = 1024;
 
 /// The dedicated pools to which the runs of each pool may move.
-type DedicatedPools<'a> = BTreeMap<PoolId, Vec<(PoolId, &'a Pool)>>;
+type DedicatedPools<'a> = BTreeMap<PoolId, PoolList<'a>>;
+type PoolList<'a> = Vec<(PoolId, &'a Pool)>;
 
 /// A run with a deadline, its pool, and the dedicated pools to which it may move.
 struct DeadlineRun<'a> {
@@ -72,7 +73,7 @@ pub(super) fn list_late_runs<'a>(
     input: &PlanInput<'a>,
     index: &Index,
     requests: &[NodeRequest],
-) -> Vec<(RunId, PoolId, Vec<(PoolId, &'a Pool)>)> {
+) -> Vec<(RunId, PoolId, PoolList<'a>)> {
     let state = input.state;
     let mut dedicated: DedicatedPools<'_> = BTreeMap::new();
     let mut late = Vec::new();

@@ -2,7 +2,7 @@
 //!
 //! Idle VMs are released at once. Busy ones take no further run, and go when they are empty. No run is stopped.
 
-use super::market::{KeptRental, KeptScope, Market, OfferView, QueueOwner, Spending};
+use super::market::{AddedSpending, KeptRental, KeptScope, Market, OfferView, QueueOwner};
 use crate::command::{PlanCommand, ReleaseReason};
 use crate::ids::{NodeId, PoolId, RunId};
 use crate::index::{Nodes, Queue};
@@ -182,7 +182,7 @@ impl<'a> DonorSearch<'a, '_> {
         let now = self.input.moment();
         let mut quota = market.quota.clone();
         let mut spending = market.find_spending(offer);
-        let lacks = |quota: &Quota, spending: Spending| {
+        let lacks = |quota: &Quota, spending: AddedSpending| {
             (market.count_within_quota(quota, offer) < vms, market.count_affordable(offer, spending) < vms)
         };
 

@@ -8,7 +8,7 @@ use crate::plan::scaling::scale::must_probe;
 use crate::resources::{Resources, Tier, VmSize};
 use crate::state::pools::Pool;
 use crate::state::quota::{Account, Quota};
-use crate::state::rentals::offers::EvictionRecord;
+use crate::state::rentals::offers::OfferEvictions;
 use crate::time::Millis;
 use std::borrow::Cow;
 use std::collections::BTreeMap;
@@ -52,7 +52,7 @@ pub(crate) struct OfferView<'a> {
     pub(crate) account: Account,
     /// The [nominal](find_nominal_price) price of one VM.
     pub(crate) price: u64,
-    evictions: EvictionRecord,
+    evictions: OfferEvictions,
 }
 
 impl OfferView<'_> {
@@ -104,12 +104,12 @@ impl KeptRental {
 
 /// What the VMs of a pass add to the spending of an account, or what released ones take from it.
 #[derive(Clone, Copy, Default)]
-pub(super) struct Spending {
+pub(super) struct AddedSpending {
     pub(super) vms: i64,
     pub(super) hourly: i64,
 }
 
-impl Spending {
+impl AddedSpending {
     pub(super) fn add(&mut self, size: &VmSize, vms: i64) {
         self.vms += vms;
         self.hourly += size.hourly_price_micros as i64 * vms;
@@ -124,7 +124,7 @@ pub(crate) struct Market<'a> {
     pub(super) pools: BTreeMap<OfferId, (PoolId, &'a Pool, u64)>,
     views: BTreeMap<OfferId, Rc<OfferView<'a>>>,
     pub(super) quota: Quota,
-    pub(super) spending: BTreeMap<String, Spending>,
+    pub(super) spending: BTreeMap<String, AddedSpending>,
     chosen: BTreeMap<OfferId, u64>,
     /// A cache of [`Market::count_within_limits`].
     room: BTreeMap<OfferId, u64>,
@@ -238,12 +238,12 @@ impl<'a> Market<'a> {
         quota.room(&offer.account, offer.capacity().vcpu.into(), self.input.moment())
     }
 
-    pub(super) fn find_spending(&self, offer: &OfferView<'_>) -> Spending {
+    pub(super) fn find_spending(&self, offer: &OfferView<'_>) -> AddedSpending {
         self.spending.get(&offer.account.region).copied().unwrap_or_default()
     }
 
     /// Returns how many further VMs the account of `offer` may have after `change`, whatever they cost.
-    pub(super) fn count_open_vms(&self, offer: &OfferView<'_>, change: Spending) -> u64 {
+    pub(super) fn count_open_vms(&self, offer: &OfferView<'_>, change: AddedSpending) -> u64 {
         let Some(account) = self.input.state.rentals().account(&offer.account.region) else {
             return u64::MAX;
         };
@@ -251,7 +251,7 @@ impl<'a> Market<'a> {
     }
 
     /// Returns how many further VMs of `offer` the limits of its account allow after `change`.
-    pub(super) fn count_affordable(&self, offer: &OfferView<'_>, change: Spending) -> u64 {
+    pub(super) fn count_affordable(&self, offer: &OfferView<'_>, change: AddedSpending) -> u64 {
         let Some(account) = self.input.state.rentals().account(&offer.account.region) else {
             return u64::MAX;
         };

@@ -40,7 +40,7 @@ const AGES_LEFT: u64 = 4;
 
 /// An attempt that could leave its VM.
 #[derive(Clone, Copy)]
-struct Tenant<'a> {
+struct VmTenant<'a> {
     fence: Fence,
     attempt: &'a Attempt,
     run: &'a Run,
@@ -54,7 +54,7 @@ struct EmptiableVm<'a> {
     /// How full it is, by [`measure_use`].
     used: u64,
     /// The attempts of runs that have saved, the largest first.
-    tenants: Vec<Tenant<'a>>,
+    tenants: Vec<VmTenant<'a>>,
     /// Whether there are others. Most runs end before their first save, so these need no room elsewhere.
     has_newcomers: bool,
     /// The time for which the VM would probably be needed otherwise.
@@ -91,7 +91,7 @@ impl<'a> Merges<'a> {
         let replacement = if rest.is_empty() { None } else { self.find_replacement(&vm, &rest, busy, plan) };
         let (hourly_saving, new_vm) = match replacement {
             Some((saving, offer, takes_all)) => {
-                (saving, Some(offer).filter(|_| takes_all || !spare.contains_key(&fence)))
+                (saving, (takes_all || !spare.contains_key(&fence)).then_some(offer))
             }
             None if rest.is_empty() && pays(&[&vm], 0) => (share_saving(&[&vm], 0), None),
             None => return false,
@@ -178,7 +178,7 @@ impl<'a> Merges<'a> {
 
             let expected = Millis(age.0.saturating_mul(AGES_LEFT));
             vm.lifetime = vm.lifetime.max(expected.min(attempt.stated_end().since(now)));
-            vm.tenants.push(Tenant { fence, attempt, run });
+            vm.tenants.push(VmTenant { fence, attempt, run });
         }
 
         let measure = |needs: &Resources| (needs.gpu_milli > 0, needs.dominant_part(pool.capacity()));
@@ -210,7 +210,7 @@ impl<'a> Merges<'a> {
     fn find_replacement(
         &self,
         vm: &EmptiableVm<'a>,
-        rest: &[Tenant<'a>],
+        rest: &[VmTenant<'a>],
         busy: &BusyPools,
         plan: &Plan,
     ) -> Option<(u64, Rc<OfferView<'a>>, bool)> {
@@ -227,7 +227,7 @@ impl<'a> Merges<'a> {
 
         let mut market = Market::new(self.input, self.index.nodes(), owner);
         let offers = self.list_rentable_offers(&mut market, vm, busy);
-        let find_cheapest = |tenants: &[Tenant<'_>], vms: &[&EmptiableVm<'_>]| {
+        let find_cheapest = |tenants: &[VmTenant<'_>], vms: &[&EmptiableVm<'_>]| {
             let offer = offers
                 .iter()
                 .take_while(|offer| pays(vms, offer.price))
@@ -278,7 +278,7 @@ impl<'a> Merges<'a> {
         offers
     }
 
-    fn holds_all(&self, offer: &OfferView<'_>, tenants: &[Tenant<'_>]) -> bool {
+    fn holds_all(&self, offer: &OfferView<'_>, tenants: &[VmTenant<'_>]) -> bool {
         let state = self.input.state;
         let empty = Node::requested(PoolId::NONE, *offer.capacity(), Millis(0));
         let mut free = Some(free_capacity(&empty.free, empty.gpus));
@@ -286,7 +286,7 @@ impl<'a> Merges<'a> {
             free = free.and_then(|free| place_on(&free, &tenant.run.need)).map(|(_, left)| left);
         }
 
-        let suits = |tenant: &Tenant<'_>, left: &FreeCapacity| {
+        let suits = |tenant: &VmTenant<'_>, left: &FreeCapacity| {
             let id = tenant.attempt.slot.run;
             state.list_offers(id).contains(&offer.id)
                 && self.is_within_price(id, tenant.run, &offer.pool, left)

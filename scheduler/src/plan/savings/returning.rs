@@ -35,7 +35,7 @@ pub(super) struct Returns<'a> {
     index: &'a Index,
     growth: Option<Growth<'a>>,
     /// The places on ready VMs that wait for a run's save.
-    awaited: BTreeMap<PoolId, Vec<(RunId, Need, Vec<Place>)>>,
+    kept: BTreeMap<PoolId, Vec<(RunId, Need, Vec<Place>)>>,
     coming: BTreeMap<PoolId, ComingRoom>,
     wanted: BTreeMap<PoolId, u64>,
 }
@@ -68,8 +68,8 @@ impl NextSave {
 
 impl<'a> Returns<'a> {
     pub(super) fn new(input: &'a PlanInput<'a>, index: &'a Index) -> Returns<'a> {
-        let (awaited, coming, wanted) = Default::default();
-        Returns { input, index, growth: None, awaited, coming, wanted }
+        let (kept, coming, wanted) = Default::default();
+        Returns { input, index, growth: None, kept, coming, wanted }
     }
 
     /// Takes the next step of the return of `unit`, if it is away. Returns whether it is stopped.
@@ -99,7 +99,7 @@ impl<'a> Returns<'a> {
             if now >= save.find_start(pool) {
                 plan.spared.extend(places.iter().map(|place| place.node));
                 plan.look_again_at(save.find_end().after(Millis(1)));
-                self.awaited.entry(to).or_default().push((unit.id, unit.run.need, places));
+                self.kept.entry(to).or_default().push((unit.id, unit.run.need, places));
                 return false;
             }
         }
@@ -188,7 +188,7 @@ impl<'a> Returns<'a> {
         }
 
         unit.imagine_in(self.input, self.index, target, |mut scenario| {
-            for (run, need, places) in self.awaited.get(&target.0).into_iter().flatten() {
+            for (run, need, places) in self.kept.get(&target.0).into_iter().flatten() {
                 scenario.start(*run, *need, places);
             }
             scenario.fit(Eligibility::new(unit.id, &demand), &demand, &hosts).ok()

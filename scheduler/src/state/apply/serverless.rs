@@ -12,7 +12,7 @@ use crate::resources::{Tier, VmSize};
 use crate::state::migration;
 use crate::state::pools::{self, Pool, SERVERLESS};
 use crate::state::rentals::RentedPool;
-use crate::state::rentals::offers::{EvictionRecord, HeldOffer, Offer};
+use crate::state::rentals::offers::{HeldOffer, Offer, OfferEvictions};
 use crate::time::Millis;
 
 /// The maximum number of nodes in a serverless pool.
@@ -126,7 +126,7 @@ impl State {
         let id = self.find_offer(list, size).unwrap_or(OfferId(self.offers.len() as u32 + 1));
         let known = self.offer(id);
         if known.is_none_or(|known| known.size != *size || known.provider != list.provider) {
-            let evictions = known.map_or(EvictionRecord::default(), |known| known.evictions);
+            let evictions = known.map_or(OfferEvictions::default(), |known| known.evictions);
             let Serverless { region, tier, provider, .. } = list.clone();
             self.offers.insert(id, Offer { region, tier, size: size.clone(), provider, evictions });
         }

@@ -28,7 +28,7 @@ pub struct Offer {
     /// Settings for the provider of the offer's pools.
     #[serde(with = "serde_bytes")]
     pub provider: Vec<u8>,
-    pub evictions: EvictionRecord,
+    pub evictions: OfferEvictions,
 }
 
 /// Whose VMs of which offer a serverless pool holds.
@@ -42,7 +42,7 @@ pub struct HeldOffer {
 
 /// How often the VMs of an offer were evicted recently.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct EvictionRecord {
+pub struct OfferEvictions {
     /// The number of evictions, in thousandths.
     evicted: u64,
     /// The sum of the lifetimes of the VMs that are gone.
@@ -51,11 +51,11 @@ pub struct EvictionRecord {
     at: Millis,
 }
 
-impl EvictionRecord {
-    fn decay(self, now: Millis) -> EvictionRecord {
+impl OfferEvictions {
+    fn decay(self, now: Millis) -> OfferEvictions {
         let halvings = now.since(self.at).0 / HALF_LIFE.0;
         let halve = |amount: u64| amount >> halvings.min(63);
-        EvictionRecord {
+        OfferEvictions {
             evicted: halve(self.evicted),
             lived: Millis(halve(self.lived.0)),
             at: self.at.after(Millis(halvings * HALF_LIFE.0)),
@@ -74,7 +74,7 @@ impl EvictionRecord {
 
     /// Returns how many evictions a VM can expect within `span`, in thousandths.
     pub fn predict(&self, span: Millis, now: Millis) -> u64 {
-        let EvictionRecord { evicted, lived, .. } = self.decay(now);
+        let OfferEvictions { evicted, lived, .. } = self.decay(now);
         evicted.saturating_mul(span.0) / lived.after(PRIOR_LIFE).0
     }
 }
@@ -193,7 +193,7 @@ mod tests {
     #[test]
     fn evictions_are_predicted_from_lifetimes_and_fade() {
         let hour = Millis::seconds(3600);
-        let mut record = EvictionRecord::default();
+        let mut record = OfferEvictions::default();
         assert_eq!(record.predict(hour, Millis(0)), 0);
 
         // Five VMs are evicted in nine hours, and the prior adds one hour.

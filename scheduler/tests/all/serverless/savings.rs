@@ -1,6 +1,6 @@
 //! Runs that resume return to low-priority VMs, and leave half-empty VMs, at their saves.
 
-use super::support::{Sky, job, size, spot_job};
+use super::support::{OfferCloud, job, size, spot_job};
 use crate::manual_cluster::{pool, run, vcpu};
 use tidegate_scheduler::command::{ClientCommand, RentalCommand, RentalTerms, Submit};
 use tidegate_scheduler::policy::PoolPolicy;
@@ -12,7 +12,7 @@ fn resuming(mut job: Submit) -> Submit {
     job
 }
 
-fn apply_pool(sky: &mut Sky, name: &str, size: VmSize, tier: Tier, max: u32, fallback: Option<&str>) {
+fn apply_pool(sky: &mut OfferCloud, name: &str, size: VmSize, tier: Tier, max: u32, fallback: Option<&str>) {
     let policy = PoolPolicy::default().with_fallbacks(fallback.into_iter().map(str::to_owned).collect());
     let settings =
         pool(name, 4, 0, max).with_region("sky".into()).with_size(size).with_tier(tier).with_policy(policy);
@@ -23,8 +23,8 @@ fn apply_pool(sky: &mut Sky, name: &str, size: VmSize, tier: Tier, max: u32, fal
 }
 
 /// A pool of one spot VM with a dedicated fallback.
-fn with_named_pools() -> Sky {
-    let mut sky = Sky::new();
+fn with_named_pools() -> OfferCloud {
+    let mut sky = OfferCloud::new();
     sky.boot_time = Millis::seconds(20);
     apply_pool(&mut sky, "spot", size("a4", 4, 10), Tier::LowPriority, 1, Some("dedicated"));
     apply_pool(&mut sky, "dedicated", size("a4", 4, 40), Tier::Dedicated, 1, None);
@@ -36,7 +36,7 @@ fn in_pool(name: &str, pool: &str, cpus: u32) -> Submit {
 }
 
 /// Lets the runs work for `seconds`, and then save.
-fn work(sky: &mut Sky, seconds: u64, runs: &[&str]) {
+fn work(sky: &mut OfferCloud, seconds: u64, runs: &[&str]) {
     sky.wait(seconds);
     runs.iter().for_each(|run| sky.save(run));
 }
@@ -112,7 +112,7 @@ fn a_run_that_stops_saving_costs_one_spot_vm() {
 #[test]
 fn half_empty_vms_of_a_named_pool_are_merged_if_their_runs_resume() {
     for resumes in [true, false] {
-        let mut sky = Sky::new();
+        let mut sky = OfferCloud::new();
         apply_pool(&mut sky, "main", size("a8", 8, 40), Tier::Dedicated, 9, None);
         for name in ["one", "short", "two"] {
             let mut job = in_pool(name, "main", 4);
@@ -134,7 +134,7 @@ fn half_empty_vms_of_a_named_pool_are_merged_if_their_runs_resume() {
 #[test]
 fn a_serverless_run_that_is_left_alone_moves_to_a_smaller_vm() {
     let sizes = [size("a2", 2, 10), size("a32", 32, 160)];
-    let mut sky = Sky::new();
+    let mut sky = OfferCloud::new();
     sky.boot_time = Millis::seconds(20);
     sky.submit(resuming(job("large", 30, Tier::Dedicated, &sizes)));
     sky.wait(21);

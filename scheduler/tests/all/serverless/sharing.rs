@@ -1,6 +1,6 @@
 //! Priority, fair share and the quota of teams hold across sizes.
 
-use super::support::{Sky, job, size};
+use super::support::{OfferCloud, job, size};
 use crate::manual_cluster::select;
 use tidegate_scheduler::command::{ClientCommand, QuotaKey, Submit};
 use tidegate_scheduler::message::End;
@@ -16,7 +16,7 @@ fn of_team(team: &str, mut job: Submit) -> Submit {
 #[test]
 fn small_vms_give_way_to_a_run_of_a_higher_band() {
     let sizes = [size("a4", 4, 19), size("a8", 8, 38)];
-    let mut sky = Sky::new();
+    let mut sky = OfferCloud::new();
     sky.boot_time = Millis::seconds(5);
     sky.limit("a", None, 8);
     sky.submit(Submit { count: 100, priority: 25, ..job("small", 4, Dedicated, &sizes) });
@@ -41,7 +41,7 @@ fn small_vms_give_way_to_a_run_of_a_higher_band() {
 #[test]
 fn a_run_that_waits_for_the_quota_of_its_family_holds_up_no_other_family() {
     let sizes = [size("a4", 4, 19), size("a8", 8, 38)];
-    let mut sky = Sky::new();
+    let mut sky = OfferCloud::new();
     sky.limit("a", None, 8);
     let all_families = QuotaKey::new("sky", Dedicated);
     sky.send(ClientCommand::SetQuota { key: all_families, allowance: Some(Allowance::limited(100)) });
@@ -55,7 +55,7 @@ fn a_run_that_waits_for_the_quota_of_its_family_holds_up_no_other_family() {
 #[test]
 fn vms_stay_if_the_run_that_they_give_way_to_is_cancelled() {
     let sizes = [size("a4", 4, 19), size("a8", 8, 38)];
-    let mut sky = Sky::new();
+    let mut sky = OfferCloud::new();
     sky.limit("a", None, 8);
     sky.submit(Submit { count: 100, priority: 25, ..job("small", 4, Dedicated, &sizes) });
     sky.submit(Submit { priority: 75, ..job("large", 8, Dedicated, &sizes) });
@@ -68,7 +68,7 @@ fn vms_stay_if_the_run_that_they_give_way_to_is_cancelled() {
 #[test]
 fn teams_with_different_sizes_share_a_quota_by_what_they_spend() {
     let sizes = [size("a4", 4, 20), size("a8", 8, 40)];
-    let mut sky = Sky::new();
+    let mut sky = OfferCloud::new();
     sky.boot_time = Millis::seconds(2);
     sky.limit("a", None, 16);
     sky.submit(of_team("early", Submit { count: 1000, ..job("small", 4, Dedicated, &sizes[..1]) }));
@@ -94,7 +94,7 @@ fn teams_with_different_sizes_share_a_quota_by_what_they_spend() {
 #[test]
 fn the_quota_of_a_team_limits_its_serverless_runs() {
     let sizes = [size("a4", 4, 19)];
-    let mut sky = Sky::new();
+    let mut sky = OfferCloud::new();
     sky.limit("a", Some("nlp"), 4);
     sky.submit(job("other", 4, Dedicated, &sizes));
     sky.finish("other");
@@ -109,7 +109,7 @@ fn the_quota_of_a_team_limits_its_serverless_runs() {
 #[test]
 fn a_quota_that_is_set_later_limits_the_runs_that_wait() {
     let sizes = [size("a4", 4, 19)];
-    let mut sky = Sky::new();
+    let mut sky = OfferCloud::new();
     sky.limit("a", None, 0);
     for name in ["one", "two", "three"] {
         sky.submit(of_team("nlp", job(name, 4, Dedicated, &sizes)));
@@ -122,7 +122,7 @@ fn a_quota_that_is_set_later_limits_the_runs_that_wait() {
 #[test]
 fn a_team_reclaims_its_quota_from_serverless_runs_of_others() {
     let sizes = [size("a4", 4, 19)];
-    let mut sky = Sky::new();
+    let mut sky = OfferCloud::new();
     sky.limit("a", None, 8);
     sky.limit("a", Some("nlp"), 4);
     sky.submit(Submit { count: 5, ..job("other", 4, Dedicated, &sizes) });

@@ -40,7 +40,7 @@ pub(super) fn spot_job(name: &str, cpus: u32, sizes: &[VmSize], factor: f64) -> 
     job
 }
 
-pub(super) struct Sky {
+pub(super) struct OfferCloud {
     pub(super) cluster: ManualCluster,
     /// The offers of which the cloud has no VM, as `SIZE` or `SIZE-spot`.
     pub(super) sold_out: BTreeSet<String>,
@@ -50,16 +50,16 @@ pub(super) struct Sky {
     answered: BTreeSet<NodeId>,
 }
 
-impl Sky {
-    pub(super) fn new() -> Sky {
-        Sky::with(AccountTerms { max_vms: 100, ..AccountTerms::default() })
+impl OfferCloud {
+    pub(super) fn new() -> OfferCloud {
+        OfferCloud::with(AccountTerms { max_vms: 100, ..AccountTerms::default() })
     }
 
-    pub(super) fn with(terms: AccountTerms) -> Sky {
+    pub(super) fn with(terms: AccountTerms) -> OfferCloud {
         let mut cluster = ManualCluster::new();
         cluster.automatic = false;
         let (sold_out, created, answered) = Default::default();
-        let mut sky = Sky { cluster, sold_out, boot_time: Millis(0), created, answered };
+        let mut sky = OfferCloud { cluster, sold_out, boot_time: Millis(0), created, answered };
         sky.set_terms(terms);
         sky
     }

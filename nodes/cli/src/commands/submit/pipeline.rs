@@ -248,10 +248,7 @@ impl SubmitArgs {
             set(&mut document.json, key, value)
                 .map_err(|what| CliError::Usage(format!("{option}: {what}")))?;
         }
-        let names = |json: &Value| {
-            Vec::from_iter(json["inputs"].as_object().into_iter().flat_map(|inputs| inputs.keys().cloned()))
-        };
-        let known = names(&document.json);
+        let known = list_input_names(&document.json);
         let mut changed = super::data_inputs::set_inputs(&mut document.json, &self.input)?;
         for change in &self.set {
             let change = in_document(&document.json, change, &self.set)?;
@@ -263,8 +260,8 @@ impl SubmitArgs {
         let steps = document.json.get("jobs").map(Value::to_string);
         let is_used =
             |name: &str| steps.as_ref().is_none_or(|text| text.contains(&format!("parent.inputs.{name}}}")));
-        if let Some(name) = names(&document.json).iter().find(|name| !known.contains(name) && !is_used(name))
-        {
+        let names = list_input_names(&document.json);
+        if let Some(name) = names.iter().find(|name| !known.contains(name) && !is_used(name)) {
             let known = if known.is_empty() { "none".to_owned() } else { known.join(", ") };
             return Err(CliError::Usage(format!(
                 "--set inputs.{name}: the pipeline has no input `{name}`, and no step uses one; existing inputs: {known}"
@@ -513,6 +510,10 @@ pub(super) fn locate_error(document: &PipelineDocument, error: CliError) -> CliE
     let what = problem.without_key(key).to_owned();
     let located = document.error_at(key, SpecProblem::Contradiction { what });
     CliError::RefusedAt { problem, located }
+}
+
+fn list_input_names(json: &Value) -> Vec<String> {
+    Vec::from_iter(json["inputs"].as_object().into_iter().flat_map(|inputs| inputs.keys().cloned()))
 }
 
 #[cfg(test)]

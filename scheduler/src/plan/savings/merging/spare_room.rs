@@ -1,6 +1,6 @@
 //! Finds room for the runs of a half-empty VM on VMs that stay anyway.
 
-use super::{EmptiableVm, MERGE_TIME, Merges, Tenant, measure_use, place_on};
+use super::{EmptiableVm, MERGE_TIME, Merges, VmTenant, measure_use, place_on};
 use crate::command::Place;
 use crate::gpus::Devices;
 use crate::ids::{Fence, NodeId, PoolId};
@@ -21,7 +21,7 @@ const RIVALS: usize = 8;
 pub(super) struct SpareRoom<'a> {
     pub(super) places: BTreeMap<Fence, (PoolId, Place)>,
     /// The tenants for which there is no room.
-    pub(super) rest: Vec<Tenant<'a>>,
+    pub(super) rest: Vec<VmTenant<'a>>,
 }
 
 /// A VM on which a tenant fits.
@@ -89,7 +89,7 @@ impl<'a> Merges<'a> {
     }
 
     /// Lists the pools on whose VMs `tenant` may continue: that of its `vm`, or those of the same tier that it is offered.
-    fn list_pools(&self, vm: &EmptiableVm<'a>, tenant: Tenant<'_>) -> Vec<(PoolId, &'a Pool)> {
+    fn list_pools(&self, vm: &EmptiableVm<'a>, tenant: VmTenant<'_>) -> Vec<(PoolId, &'a Pool)> {
         let state = self.input.state;
         let id = tenant.attempt.slot.run;
         let mut pools = state.list_offer_pools(id);
@@ -109,7 +109,7 @@ impl<'a> Merges<'a> {
     /// Lists the busy VMs of a pool on which `tenant` fits. `filled` has what earlier tenants have left of some.
     fn list_hosts(
         &self,
-        tenant: Tenant<'a>,
+        tenant: VmTenant<'a>,
         (id, pool): (PoolId, &'a Pool),
         filled: &BTreeMap<NodeId, FreeCapacity>,
         plan: &Plan,
