@@ -17,7 +17,7 @@ pub struct InvalidText {
 
 /// Decodes `bytes` as UTF-8, or as UTF-16 if their byte order mark says so. The mark is dropped.
 pub fn decode(bytes: &[u8]) -> Result<String, InvalidText> {
-    decode_as(bytes, UTF_8, FilePart::Whole)
+    decode_as(bytes, UTF_8, TextExtent::Whole)
 }
 
 /// Reads all of `reader`, and decodes it like [`decode`].
@@ -29,18 +29,19 @@ pub fn read(mut reader: impl Read) -> io::Result<String> {
 
 /// How much of a file is decoded.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum FilePart {
+pub enum TextExtent {
     Whole,
     /// Only its first bytes, which may end within a character.
     Head,
 }
 
 /// Decodes `bytes` like [`decode`], but in `encoding` if they have no byte order mark.
-pub fn decode_as(bytes: &[u8], encoding: &'static Encoding, part: FilePart) -> Result<String, InvalidText> {
+pub fn decode_as(bytes: &[u8], encoding: &'static Encoding, part: TextExtent) -> Result<String, InvalidText> {
     let mut decoder = encoding.new_decoder();
     let capacity = decoder.max_utf8_buffer_length_without_replacement(bytes.len());
     let mut text = String::with_capacity(capacity.expect("the bytes fit in memory"));
-    let (result, _) = decoder.decode_to_string_without_replacement(bytes, &mut text, part == FilePart::Whole);
+    let (result, _) =
+        decoder.decode_to_string_without_replacement(bytes, &mut text, part == TextExtent::Whole);
 
     // No text has NUL characters, but UTF-16 without a mark would pass for UTF-8 that is full of them.
     let valid = match text.split_once('\0') {
@@ -70,7 +71,10 @@ mod tests {
             [marked.into(), encode_utf16(marked, u16::to_le_bytes), encode_utf16(marked, u16::to_be_bytes)];
         for bytes in files {
             assert_eq!(decode(&bytes).unwrap(), "größe: €\n");
-            assert_eq!(decode_as(&bytes, encoding_rs::WINDOWS_1252, FilePart::Whole).unwrap(), "größe: €\n");
+            assert_eq!(
+                decode_as(&bytes, encoding_rs::WINDOWS_1252, TextExtent::Whole).unwrap(),
+                "größe: €\n"
+            );
         }
     }
 
@@ -85,7 +89,7 @@ mod tests {
 
     #[test]
     fn only_the_head_of_a_file_may_end_within_a_character() {
-        assert_eq!(decode_as(b"caf\xc3", UTF_8, FilePart::Head).unwrap(), "caf");
+        assert_eq!(decode_as(b"caf\xc3", UTF_8, TextExtent::Head).unwrap(), "caf");
         assert!(decode(b"caf\xc3").is_err());
     }
 }

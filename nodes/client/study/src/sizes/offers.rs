@@ -87,9 +87,9 @@ impl Sizes {
         selection: &[String],
     ) -> Result<Vec<PricedSize>, PlanError> {
         let mut sizes = if !selection.is_empty() {
-            let selected = self.resolve("serverless.sizes", selection, Some(spec));
-            selected.map_err(|error| {
-                spec.error("serverless.sizes", error.to_string().replace("serverless.sizes: ", ""))
+            self.resolve("serverless.sizes", selection, Some(spec)).map_err(|error| match error {
+                PlanError::UnknownSize { place, error } => spec.error(&place, error.to_string()).into(),
+                other => other,
             })?
         } else if spec.sizes.is_empty() {
             self.list_general_sizes(&self.azure)

@@ -12,7 +12,7 @@ use std::cmp::Reverse;
 use std::collections::BTreeSet;
 use std::io::Read;
 use std::path::Path;
-use tidegate_os::text::{self, FilePart};
+use tidegate_os::text::{self, TextExtent};
 use tidegate_spec::nearest;
 
 /// The maximum number of bytes that are read from a file to infer the task.
@@ -49,7 +49,7 @@ pub(super) fn read_values(
     let mut head = Vec::new();
     let read = std::fs::File::open(file).and_then(|file| file.take(HEAD_BYTES).read_to_end(&mut head));
     read.with_context(|| format!("cannot read {}", file.display()))?;
-    let text = text::decode_as(&head, encoding, FilePart::Head).map_err(|error| {
+    let text = text::decode_as(&head, encoding, TextExtent::Head).map_err(|error| {
         CliError::Usage(format!(
             "{}: {error}, or name its encoding, as in `--encoding windows-1252`",
             file.display()
