@@ -61,6 +61,7 @@ fn trace_stored_types() -> Registry {
     trace!(StallKind, StallAction, OutcomeKind, GpuSource, PoolSelector, QuotaHolder, QuotaUnit);
     trace!(BookedResources, BookingHolder, BookingCommand, GpuHealth, tidegate_scheduler::job::Milestone);
     trace!(tidegate_scheduler::isolation::Isolation, tidegate_scheduler::run_rules::PreemptionAction);
+    trace!(tidegate_scheduler::command::RelocationPurpose);
     trace!(tidegate_scheduler::command::StopRule, ClientCommand, PlanCommand, Observation, Command, What);
     trace!(Entry, State, Event, LogEntry, HardState, SnapshotPoint, MembershipChange);
     for name in UNSEEN {

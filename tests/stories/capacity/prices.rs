@@ -23,7 +23,7 @@ fn submit(cluster: &TestCluster, name: &str, job: &Value) -> Result<()> {
 }
 
 fn apply(cluster: &TestCluster, file: &Value) -> Result<()> {
-    let path = cluster.home().write("applied.yml", &file.to_string())?;
+    let path = cluster.home().write("applied.yml", file.to_string())?;
     run_line(cluster, &format!("apply {}", path.display())).map(drop)
 }
 

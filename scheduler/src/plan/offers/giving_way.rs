@@ -149,6 +149,11 @@ impl<'a> DonorSearch<'a, '_> {
             donors.extend(usable.take(surplus));
         }
 
+        // A single run gets the VMs of its own pool as they become free.
+        if run.gang().is_none() {
+            donors.retain(|donor| donor.node.pool != run.pool || donor.state <= DonorState::Idle);
+        }
+
         // A run that has started recently is the most likely to end soon.
         let oldest_start = |id| state.attempts_on(id).map(|(_, attempt)| attempt.placed).min();
         donors.sort_by_cached_key(|donor| (donor.state, donor.node.clears, Reverse(oldest_start(donor.id))));

@@ -101,7 +101,7 @@ fn the_reason_for_an_end_tells_evictions_shortages_and_failed_boots_apart() {
         (Some((VmState::Gone, Some(VmEnd::Evicted))), "ab", 1, false),
         (None, "ab", 1, false),
         (Some((VmState::Gone, Some(VmEnd::Shortage("none left".into())))), "ab", 0, false),
-        (Some((VmState::Gone, None)), "aaa", 0, true),
+        (Some((VmState::Gone, None)), "ab", 0, true),
     ] {
         let mut sky = Sky::new(fate.clone());
         assert_eq!(sky.play(60), zones, "{fate:?}");
@@ -142,7 +142,7 @@ fn throttled_listings_delay_a_vm_but_fail_no_boot() {
     sky.is_listing_throttled = true;
     sky.play(10);
     submit(&mut sky.cluster, "second", 1, Need::WholeNode);
-    assert_eq!(sky.play(120), "aa");
+    assert_eq!(sky.play(120), "ab");
     assert_eq!(sky.cluster.core.state().pool(PoolId(1)).unwrap().boot_failures, 0);
 }
 
