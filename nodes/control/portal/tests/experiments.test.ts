@@ -214,8 +214,8 @@ test("an element has its `--array` index in tables, charts and comparisons", asy
     `tidegate submit --name arr --experiment arrays --pool cpu --cpus 1 --array 1-3 --wait -- '${program}' || true`,
   );
   const page = await openSignedIn(cluster, "/experiments/arrays");
-  await page.getByRole("row", { name: /^Select arr\[2\] arr\[2\] Failed/ }).waitFor();
-  await page.getByRole("row", { name: /^Select arr\[3\] arr\[3\] Completed/ }).waitFor();
+  await page.getByRole("row", { name: /^Select arr\[2\] arr\[2\] 2 Failed/ }).waitFor();
+  await page.getByRole("row", { name: /^Select arr\[3\] arr\[3\] 3 Completed/ }).waitFor();
   assert.doesNotMatch(await page.locator("main").innerText(), /arr\[0\]/);
 
   await visit(page, "/compare?runs=arr[0],arr[1]");
