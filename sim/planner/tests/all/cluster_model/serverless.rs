@@ -158,7 +158,9 @@ fn a_job_without_gpus_uses_the_spare_cpus_of_a_gpu_vm_only_while_its_gpu_is_in_u
     let hours = |name: &str| {
         outcome.pools.iter().find(|pool| pool.name == name).map(|pool| pool.vm_time.total() / HOUR)
     };
-    assert_eq!((hours("serverless-c8g1"), hours("serverless-c4g0")), (Some(10), Some(20)));
+
+    // It moves in once the other job has run for an hour, and out when that job ends.
+    assert_eq!((hours("serverless-c8g1"), hours("serverless-c4g0")), (Some(10), Some(1 + 20)));
     assert_eq!((outcome.jobs[1].moves, outcome.jobs[1].lost), (2, Millis(0)));
 }
 
