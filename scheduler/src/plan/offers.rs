@@ -4,8 +4,8 @@
 //! pool does. This stage then walks over what all those pools have left, in one order of bands, shares and age. Each run
 //! gets the first of:
 //!
-//! 1. room on a VM that is booting for its pool;
-//! 2. room on a ready or booting VM of another offer, unless the run would keep a dear VM alive;
+//! 1. room on a ready VM of another offer, unless the run would keep a dear VM alive;
+//! 2. room on a VM that is booting, for its own pool first;
 //! 3. a new VM of the offer on which its work costs least, within its bound;
 //! 4. the quota that its queue's VMs hold for later runs, which give way.
 //!

@@ -170,6 +170,19 @@ fn runs_use_a_paid_vm_unless_they_could_keep_a_dear_one_alive() {
 }
 
 #[test]
+fn a_vm_that_becomes_free_goes_to_the_first_run_although_one_is_booting_for_it() {
+    let sizes = [size("a2", 2, 10), size("a4", 4, 20)];
+    let mut sky = OfferCloud::new();
+    sky.submit(job("four", 4, Dedicated, &sizes));
+    sky.boot_time = Millis::seconds(60);
+    sky.submit(job("first", 2, Dedicated, &sizes));
+    assert_eq!(sky.layout(), "a4[four] a2[] first?");
+
+    sky.finish("four");
+    assert_eq!(sky.layout(), "a4[first] a2[]");
+}
+
+#[test]
 fn at_the_limit_of_vms_idle_ones_go_and_large_ones_are_rented() {
     let sizes = [size("a2", 2, 10), size("a16", 16, 80)];
     let mut sky = OfferCloud::with(AccountTerms { max_vms: 2, ..AccountTerms::default() });

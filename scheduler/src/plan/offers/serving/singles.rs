@@ -3,6 +3,7 @@
 use super::{QueueServer, Served};
 use crate::command::{Place, PlanCommand};
 use crate::ids::{OfferId, RunId, Slot};
+use crate::index::PoolNodes;
 use crate::plan::assertions::must_exist;
 use crate::plan::offers::choice::{RentalOption, RunChoice, TierChoice, choose_tiers, find_booked_need};
 use crate::plan::offers::market::OfferView;
@@ -29,7 +30,12 @@ impl<'a> QueueServer<'a, '_> {
         max_vms: u64,
     ) -> Served {
         let TierChoice { tiers, awaits_spot } = choose_tiers(self.input, id, run, &mut self.pass.plan);
-        if let Some(served) = self.join_own_pool((id, run), awaits_spot, elements, max_vms) {
+        let join_own_pool = |this: &mut Self| this.join_own_pool((id, run), awaits_spot, elements, max_vms);
+
+        // Most waiting runs end here, and need no list of offers.
+        if !self.may_find_ready_room((id, run), tiers[0])
+            && let Some(served) = join_own_pool(self)
+        {
             return served;
         }
 
@@ -42,7 +48,8 @@ impl<'a> QueueServer<'a, '_> {
         for round in [OfferRound::Trusted, OfferRound::Retried] {
             for &tier in tiers {
                 if round == OfferRound::Trusted
-                    && let Some(served) = self.join_ready_vm(&mut choice, tier)
+                    && let Some(served) =
+                        self.join_ready_vm(&mut choice, tier).or_else(|| join_own_pool(self))
                 {
                     return served;
                 }
@@ -56,7 +63,18 @@ impl<'a> QueueServer<'a, '_> {
         self.wait(&choice, tiers, &|_| 1)
     }
 
-    /// Gives a run room on the VMs that are booting for its pool. Most waiting runs end here, and need no list of offers.
+    /// Returns whether a ready VM of another of the run's offers in `tier` has the capacity for it.
+    fn may_find_ready_room(&self, (id, run): (RunId, &Run), tier: Tier) -> bool {
+        self.market.pools.values().any(|&(other, pool, _)| {
+            let has_room = |nodes: &PoolNodes| nodes.last_host(&run.need, 1, &self.taken).is_some();
+            other != run.pool
+                && pool.settings.tier == tier
+                && self.nodes.pool(other).is_some_and(has_room)
+                && self.input.state.is_offered_to(id, pool)
+        })
+    }
+
+    /// Gives a run room on the VMs that are booting for its pool.
     fn join_own_pool(
         &mut self,
         (id, run): (RunId, &Run),
