@@ -261,6 +261,11 @@ impl<'a, 'm> Mover<'a, 'm> {
             if run.elements.counts().placed > 0 {
                 continue;
             }
+
+            // No trial starts a gang that pauses after a partial supply, but its pool will try again.
+            if run.gang_at() > self.input.now && self.waits_for_nodes(id) {
+                continue;
+            }
             let targets = self.find_due_pools(id, run);
             if self.moves.move_run(id, &targets, MoveTarget::AnyNodes, self.plan) {
                 self.moves_left -= 1;
