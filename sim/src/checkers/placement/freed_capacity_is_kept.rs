@@ -26,6 +26,8 @@ use tidegate_scheduler::time::Millis;
 
 /// A run that fits must start within this time or this many passes, whichever takes longer.
 const SOON: (Millis, u32) = (Millis::seconds(15), 3);
+/// The time after its grace period from which an attempt counts as stuck. Nothing is kept idle on its account.
+const STUCK_AFTER: Millis = Millis::seconds(120);
 
 #[derive(Default)]
 pub(crate) struct FreedCapacityIsKept {
@@ -96,11 +98,19 @@ impl PreemptionPromise {
             || pool.deleting
             || self.has_lost_resources(at)
             || self.nodes.iter().any(is_lost)
+            || self.waits_for_stuck_attempt(at.after)
             || at.changes.events.iter().any(|event| is_changed(&event.what))
             || at.before.runs().iter().any(outranks)
             || has_surplus(at.after, self.pool, pool, at.after.moment())
             || is_near_running_limit(at, pool)
             || [at.before, at.after].into_iter().any(|state| self.is_forbidden(at, state, id))
+    }
+
+    fn waits_for_stuck_attempt(&self, state: &State) -> bool {
+        state.attempts().any(|(_, attempt)| {
+            let is_stuck = attempt.stopping.is_some() && attempt.until.after(STUCK_AFTER) < state.now();
+            is_stuck && self.nodes.contains(&attempt.node)
+        })
     }
 
     /// Returns whether a booking or a change of GPUs may keep the run from the nodes that it counts on.

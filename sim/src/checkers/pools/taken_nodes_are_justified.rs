@@ -83,9 +83,20 @@ fn judge(state: &State, to: PoolId, taken: &TakenNodes, others: &OtherNodes) -> 
     let is_needed = |node: &NodeId, among: &BTreeSet<NodeId>| {
         let mut others = among.clone();
         others.remove(node);
-        let with = without(&others);
-        let without = without(among);
-        if exact { nodes(&with) < nodes(&without) } else { brings_more(pool, max_held, &with, &without) }
+        let mut ledgers = [without(&others), without(among)];
+        if exact {
+            return nodes(&ledgers[0]) < nodes(&ledgers[1]);
+        }
+        if brings_more(pool, max_held, &ledgers[0], &ledgers[1]) {
+            return true;
+        }
+
+        // If the quota is held for the node's own team, that team may go beyond what it never lends.
+        let Some(giver) = state.node(*node).and_then(|node| state.pool(node.pool)) else { return false };
+        for ledger in &mut ledgers {
+            ledger.add_vcpu(&giver.settings, u32::try_from(max_held).unwrap_or(u32::MAX));
+        }
+        brings_more(pool, 0, &ledgers[0], &ledgers[1])
     };
     // Reclaimed quota is available immediately, so a drained node does not make a reclaimed node unnecessary.
     let reclaimed = &taken.nodes - &taken.fair_share;
