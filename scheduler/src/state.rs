@@ -189,6 +189,7 @@ impl State {
     pub fn founded(founders: &[u64]) -> State {
         let mut state = State { version: version::FIRST, ..State::default() };
         state.ensure_workspace(DEFAULT_WORKSPACE);
+
         for id in founders {
             let card = ControllerCard::default();
             state
@@ -196,6 +197,7 @@ impl State {
                 .insert(ControllerId(*id), Controller { card, wish: DesiredRole::Voter, replaces: None });
             state.next_controller = state.next_controller.max(*id);
         }
+
         state
     }
 
@@ -284,6 +286,7 @@ impl State {
         if let Some(id) = self.workspace(name) {
             return id;
         }
+
         self.next_workspace += 1;
         let id = WorkspaceId(self.next_workspace);
         self.workspaces.insert(id, Workspace { name: name.into(), ..Workspace::default() });
@@ -306,6 +309,7 @@ impl State {
         let same = |pool: &Pool| pool.workspace == workspace && pool.settings.name.eq_ignore_ascii_case(name);
         let has_alias = self.has_reached(migration::MACHINE_ALIAS);
         let is_alias = |pool: &Pool| has_alias && pool.workspace == workspace && pool.has_alias(name);
+
         let named = self.pools.iter().find(|(_, pool)| same(pool));
         named.or_else(|| self.pools.iter().find(|(_, pool)| is_alias(pool)))
     }
@@ -415,18 +419,20 @@ impl State {
         let of_pool = self.nodes.iter().filter(|(_, node)| node.pool == pool);
         let all: Vec<_> =
             of_pool.filter_map(|(id, node)| Some((node.size?, &self.machines.node(id)?.name))).collect();
+
+        let most_vcpus = all.iter().max_by_key(|(size, _)| *size);
+        let most_memory = all.iter().max_by_key(|(size, _)| (size.memory_mib, *size));
+        let most_gpus = all.iter().max_by_key(|(size, _)| (size.gpu_milli, *size));
+
         let mut largest = Vec::new();
-        for max in [
-            all.iter().max_by_key(|(size, _)| *size),
-            all.iter().max_by_key(|(size, _)| (size.memory_mib, *size)),
-            all.iter().max_by_key(|(size, _)| (size.gpu_milli, *size)),
-        ] {
+        for max in [most_vcpus, most_memory, most_gpus] {
             let Some((size, name)) = max else { continue };
             let description = format!("{name} ({size})");
             if !largest.contains(&description) {
                 largest.push(description);
             }
         }
+
         largest
     }
 
@@ -450,6 +456,7 @@ impl State {
         else {
             return true;
         };
+
         let capacity = || self.node(node).and_then(|node| Some(node.capacity(self.pool(node.pool)?)));
         let labels = self.machines.node(node).map(|machine| &machine.labels);
         let has_label = |(name, wanted): (&String, &String)| {
@@ -457,6 +464,7 @@ impl State {
         };
         let has_labels = require.iter().all(has_label)
             || self.node(node).is_some_and(|node| matching_pools.contains(&node.pool));
+
         has_labels
             && (machines.allows(self.find_machine_name(node)) || mutants::is(Mutant::IgnoreMachineNames))
             && min_machine.as_ref().is_none_or(|min| capacity().is_some_and(|all| all.fits(min)))
@@ -465,7 +473,10 @@ impl State {
 
     /// Returns the name of a node's machine, or `None` for a node that a provider made.
     pub(crate) fn find_machine_name(&self, node: NodeId) -> Option<&str> {
-        self.machines.node(node).filter(|_| self.is_own_machine(node)).map(|machine| &*machine.name)
+        if !self.is_own_machine(node) {
+            return None;
+        }
+        self.machines.node(node).map(|machine| &*machine.name)
     }
 
     /// Returns whether a run asks for a node of its own for each member.

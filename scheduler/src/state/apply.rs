@@ -128,7 +128,7 @@ impl ApplyContext<'_> {
     fn fence(&mut self) -> Option<Fence> {
         let position = self.changes.attempts;
         self.changes.attempts += 1;
-        (position < Fence::POSITIONS).then(|| Fence::new(self.index, position))
+        if position < Fence::POSITIONS { Some(Fence::new(self.index, position)) } else { None }
     }
 
     fn event(&mut self, what: What) {
@@ -157,11 +157,14 @@ impl State {
         self.applied = index;
         self.count_time_until(entry.now, entry.wall);
         self.set_clocks(entry.now, entry.wall);
+
         let keyed = |command: &&Command| matches!(command, Command::Client { key: Some(_), .. });
         self.keys.expire(self.now, entry.commands.iter().filter(keyed).count());
+
         let mut changes = Changes::default();
         for (position, command) in entry.commands.iter().enumerate() {
-            let (touched_before, events_before) = (changes.touched.len(), changes.events.len());
+            let touched_before = changes.touched.len();
+            let events_before = changes.events.len();
             let mut context = ApplyContext { index, changes: &mut changes, wall: entry.wall, by: None };
             match command {
                 Command::Client { key, command } => {
@@ -175,17 +178,16 @@ impl State {
                 }
                 Command::Observed(observation) => self.apply_observed(observation, &mut context),
             }
+
+            // The next command must see the consequences of this one.
             self.settle_milestones(events_before, &mut context);
             self.settle_dependents(&mut context);
             self.announce_events(&changes.events[events_before..]);
             self.count_queue_changes(&changes.touched[touched_before..]);
         }
-        self.settle_optional_gpus(&mut ApplyContext {
-            index,
-            changes: &mut changes,
-            wall: entry.wall,
-            by: None,
-        });
+
+        let mut context = ApplyContext { index, changes: &mut changes, wall: entry.wall, by: None };
+        self.settle_optional_gpus(&mut context);
         changes
     }
 
@@ -199,12 +201,16 @@ impl State {
         let ClientCommand::Requested(request) = command else {
             return self.apply_keyed(key, command, context);
         };
+
         self.check_right(request)?;
         context.by = Some(&request.by);
+
         let is_repeated = key.is_some_and(|key| self.keys.is_known(key));
+
         // Describe the command first, because applying it may remove the node, token or user.
         let described = self.describe(request.command.bare());
         let outcome = self.apply_keyed(key, request.command.bare(), context)?;
+
         if !is_repeated {
             audit::note(&request.by, described, &outcome, context);
         }
@@ -220,18 +226,22 @@ impl State {
         context: &mut ApplyContext<'_>,
     ) -> Result<Outcome, Refusal> {
         let Some(key) = key else { return self.apply_client(command, context) };
+
         let is_submission = matches!(command, ClientCommand::Submit(_) | ClientCommand::BareSubmit(_));
         let is_tagged =
             idempotency_keys::identifies_submission(key) && self.has_reached(migration::KEYED_SUBMISSIONS);
+
         // Most submissions need no idempotency key, because the run's name serves as one.
         if is_submission && !is_tagged {
             return self.apply_client(command, context);
         }
+
         // The repetition of a submission with a tagged key has another name, so its content must not count.
         let digest = if is_submission { 0 } else { idempotency_keys::digest(command) };
         if let Some(known) = self.keys.answer(key, digest) {
             return known;
         }
+
         let result = self.apply_client(command, context);
         self.keys.remember(key, digest, self.now, result.clone());
         result

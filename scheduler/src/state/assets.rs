@@ -113,16 +113,29 @@ impl Asset {
         Outcome::Asset { version, known: false }
     }
 
+    fn mark_all_changed(&mut self, now: WallMicros) {
+        self.changed = now;
+        for version in &mut self.versions {
+            version.changed = now;
+        }
+    }
+
     /// Applies a change that does not depend on other assets.
     fn edit(&mut self, asset: &AssetKey, change: &AssetChange, now: WallMicros) -> Result<(), Refusal> {
         let unknown = || Refusal::unknown_asset(asset, change.version());
-        let at = change.version().map(|version| self.position(version).ok_or_else(unknown)).transpose()?;
+        let at = match change.version() {
+            Some(version) => Some(self.position(version).ok_or_else(unknown)?),
+            None => None,
+        };
+
+        // Annotations leave the time of the last change as it is.
         let set = |labels: &mut Labels, changed: &mut WallMicros, changes: &BTreeMap<_, _>| {
             if set_labels(asset.kind, labels, changes)? {
                 *changed = now;
             }
             Ok::<_, Refusal>(())
         };
+
         match (change, at) {
             (AssetChange::Label { labels, .. }, None) => set(&mut self.labels, &mut self.changed, labels)?,
             (AssetChange::Label { labels, .. }, Some(at)) => {
@@ -130,6 +143,7 @@ impl Asset {
                 set(&mut version.labels, &mut version.changed, labels)?;
             }
             (AssetChange::Move { key, value, others, .. }, Some(at)) => {
+                // The chosen version gets the value, and every version that had it gets `others` instead.
                 for (position, version) in self.versions.iter_mut().enumerate() {
                     if position == at || version.labels.get(key) == Some(value) {
                         let new = if position == at { Some(value.clone()) } else { others.clone() };
@@ -202,14 +216,18 @@ impl Assets {
         let AssetCommand { key, expected, change } = command;
         let known = self.find(key);
         check_expected(key, known, *expected)?;
-        let mut asset = known.cloned().unwrap_or_default();
+
         // Machine version 2 has no revisions, and stores none of these times.
         let now = if revision == 0 { WallMicros::default() } else { wall };
+
+        // Change a copy, so that a refusal leaves the asset as it was.
+        let mut asset = known.cloned().unwrap_or_default();
         let mut new_key = key.clone();
         let mut outcome = Outcome::Done;
         match change {
             AssetChange::Put { version, definition, blobs } => {
                 check_put(key, version.as_deref(), definition, blobs)?;
+
                 // If no version is given, only a match with the latest version counts as a duplicate.
                 match asset.version(version.as_deref().unwrap_or(LATEST)) {
                     Some(same) if same.definition == *definition => {
@@ -232,6 +250,8 @@ impl Assets {
                 asset.labels = labels.clone();
                 asset.changed = now;
             }
+
+            // All other changes need an asset that exists.
             _ if known.is_none() => return Err(Refusal::unknown_asset(key, change.version())),
             AssetChange::Append { definition, blobs, labels } => {
                 check_put(key, None, definition, blobs)?;
@@ -243,18 +263,20 @@ impl Assets {
                 new_key.name.clone_from(to);
                 check_asset_name(&new_key)?;
                 self.check_name_unused(&new_key)?;
-                asset.changed = now;
-                asset.versions.iter_mut().for_each(|version| version.changed = now);
+                asset.mark_all_changed(now);
             }
             AssetChange::Migrate { versions, labels } => asset.migrate(key, versions, labels)?,
             _ => asset.edit(key, change, now)?,
         }
+
         if known.is_none() {
             asset.created = now;
         }
         if key.kind.is_registry {
             self.check_bytes(key, known.map_or(0, Asset::bytes), asset.bytes())?;
         }
+
+        // Store the result. Only a registry keeps an asset that has no versions.
         self.by_key.remove(key);
         let is_deleted = *change == AssetChange::Delete { version: None };
         if !is_deleted && (key.kind.is_registry || !asset.versions.is_empty()) {
@@ -326,12 +348,14 @@ fn check_put(
     let one = key.kind.with_article();
     check_name("workspace", &key.workspace)?;
     check_asset_name(key)?;
+
     let what = format!("version of {one}");
     match version {
         Some(LATEST) => return Err(Refusal::BadName { what: what.into(), name: LATEST.into() }),
         Some(version) => check_name(what, version)?,
         None => {}
     }
+
     let what = format!("the size of {one}'s definition in bytes");
     check_limit(what, definition.len() as u64, key.kind.max_definition_bytes.into())?;
     check_limit(

@@ -74,7 +74,8 @@ impl BookedPart {
     /// Creates the part of a node of the given `size` that consists of `devices`, with their share of the CPUs and
     /// memory.
     pub(crate) fn from_devices(size: &Resources, devices: Devices) -> BookedPart {
-        let (all, booked) = (size.gpu_milli / 1000, devices.count() as u32);
+        let all = size.gpu_milli / 1000;
+        let booked = devices.count() as u32;
         if booked >= all {
             return BookedPart { devices: Devices::first(all as usize), resources: *size, is_whole: true };
         }
@@ -144,10 +145,11 @@ impl State {
     pub fn find_booked_part(&self, stored: &StoredBooking, id: NodeId) -> Option<BookedPart> {
         let node = self.node(id).filter(|node| node.pool == stored.pool)?;
         let devices = match &stored.booking.resources {
-            BookedResources::Machines(names) => {
-                names.contains(&*self.machines.node(id)?.name).then_some(Devices::ALL)?
+            BookedResources::Machines(names) if names.contains(&*self.machines.node(id)?.name) => {
+                Devices::ALL
             }
-            BookedResources::Nodes(nodes) => nodes.contains(&id).then_some(Devices::ALL)?,
+            BookedResources::Nodes(nodes) if nodes.contains(&id) => Devices::ALL,
+            BookedResources::Machines(_) | BookedResources::Nodes(_) => return None,
             BookedResources::WholePool => Devices::ALL,
             BookedResources::Gpus { .. } => *stored.gpus.get(&id)?,
         };
@@ -172,7 +174,8 @@ impl State {
         node: NodeId,
         wall: WallMicros,
     ) -> impl Iterator<Item = (&StoredBooking, BookedPart)> {
-        let pool = self.node(node).filter(|_| !self.bookings.by_pool.is_empty()).map(|node| node.pool);
+        let pool =
+            if self.bookings.by_pool.is_empty() { None } else { self.node(node).map(|node| node.pool) };
         let of_pool = pool.into_iter().flat_map(|pool| self.list_pool_bookings(pool));
         let active = of_pool.filter(move |stored| stored.booking.is_active(wall));
         active.filter_map(move |stored| Some((&**stored, self.find_booked_part(stored, node)?)))
@@ -181,18 +184,21 @@ impl State {
     /// Returns whether an element of `run` on `devices` of `node` lies within the bookings that are active at `wall`, and
     /// of which the run is a holder.
     pub fn is_within_booking(&self, run: RunId, node: NodeId, devices: Devices, wall: WallMicros) -> bool {
-        let mut own = self
-            .list_active_bookings(node, wall)
-            .filter(|(stored, _)| self.is_covered_by(run, &stored.booking));
-        let mut rest = devices;
-        own.any(|(_, part)| {
-            let is_covered = part.covers(rest);
+        let active = self.list_active_bookings(node, wall);
+        let own = active.filter(|(stored, _)| self.is_covered_by(run, &stored.booking));
+
+        let mut uncovered = devices;
+        for (_, part) in own {
+            if part.covers(uncovered) {
+                return true;
+            }
+
             // In earlier machine versions, one booking has to cover all of the element's GPUs.
             if self.has_reached(migration::REARRANGEMENTS) {
-                rest = rest.difference(part.devices);
+                uncovered = uncovered.difference(part.devices);
             }
-            is_covered
-        })
+        }
+        false
     }
 
     /// Returns whether `node` is booked for maintenance at `wall`.

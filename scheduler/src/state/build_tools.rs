@@ -33,6 +33,7 @@ impl State {
         if !self.machines.has_pool(id) {
             return self.pool(id).map_or(BuildTools::NONE, |pool| pool.missing_tools.intersection(needed));
         }
+
         let machines = self.machines.nodes().filter(|(_, machine)| !machine.is_revoked);
         let mut missing = BuildTools::NONE;
         for node in machines.filter_map(|(node, _)| self.node(node)).filter(|node| node.pool == id) {

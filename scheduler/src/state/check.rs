@@ -43,6 +43,7 @@ impl State {
                 broken.push(format!("attempt {fence} is on {}, which does not list it", attempt.node));
             }
         }
+
         self.check_stalls(broken);
         let placed: usize = self.runs.iter().map(|(_, run)| run.elements.placed().count()).sum();
         if placed != self.attempts.len() {
@@ -57,6 +58,7 @@ impl State {
             *per_pool.entry(node.pool).or_default() += 1;
             self.check_node(id, broken);
         }
+
         for (id, pool) in self.pools.iter() {
             if pool.nodes != per_pool.remove(&id).unwrap_or_default() {
                 broken.push(format!("{id} has a wrong count of {} nodes", pool.nodes));
@@ -65,6 +67,7 @@ impl State {
                 broken.push(format!("{id} has {} nodes, but the sizes {:?}", pool.nodes, pool.sizes));
             }
         }
+
         for pool in per_pool.keys() {
             broken.push(format!("there are nodes of {pool}, which is gone"));
         }
@@ -83,6 +86,7 @@ impl State {
                 node.capacity(pool)
             ));
         }
+
         if !node.is_up() && !node.attempts.is_empty() {
             broken.push(format!("{id} is {:?}, but has attempts", node.phase));
         }
@@ -105,11 +109,13 @@ impl State {
                 broken.push(format!("{id} is not found by its name {}", run.name));
             }
         }
+
         for (id, pool) in self.pools.iter() {
             if pool.open_runs != open.remove(&id).unwrap_or_default() {
                 broken.push(format!("{id} has a wrong count of {} open runs", pool.open_runs));
             }
         }
+
         for pool in open.keys() {
             broken.push(format!("there are open runs for {pool}, which is gone"));
         }
@@ -123,11 +129,12 @@ impl State {
                 expected.charge(&pool.account(), node.stage(), node.capacity(pool).vcpu.into(), now);
             }
         }
+
         for key in self.quota.keys().chain(expected.keys()) {
             let counted = self.quota.usage(&key);
-            let made = expected.usage(&key);
-            if counted != made {
-                broken.push(format!("quota {key} counts {counted:?}, but its nodes use {made:?}"));
+            let used = expected.usage(&key);
+            if counted != used {
+                broken.push(format!("quota {key} counts {counted:?}, but its nodes use {used:?}"));
             }
         }
         broken.extend(self.quota.check(now));
@@ -155,17 +162,19 @@ impl State {
             let part = attempt.resources.dominant_part(pool.capacity());
             *parts.entry((node.pool, run.team())).or_default() += part;
         }
+
         for (id, pool) in self.pools.iter() {
             for (team, history) in &pool.teams {
-                let made = parts.remove(&(id, &**team)).unwrap_or_default();
-                if history.rate() != made {
+                let used = parts.remove(&(id, &**team)).unwrap_or_default();
+                if history.rate() != used {
                     broken.push(format!(
-                        "{id} counts {} for team `{team}`, but its attempts use {made}",
+                        "{id} counts {} for team `{team}`, but its attempts use {used}",
                         history.rate()
                     ));
                 }
             }
         }
+
         parts.retain(|_, part| *part > 0);
         for (pool, team) in parts.keys() {
             broken.push(format!("{pool} counts nothing for team `{team}`"));
@@ -194,6 +203,7 @@ impl State {
                 broken.push(format!("{run} waits for {prerequisite}, which has ended"));
             }
         }
+
         for (id, run) in self.runs.iter() {
             let waits_for = pending.remove(&id).unwrap_or_default();
             if run.pending != waits_for {
@@ -203,6 +213,7 @@ impl State {
                 ));
             }
         }
+
         for run in pending.keys() {
             broken.push(format!("{run} is gone, but still waits for another run"));
         }

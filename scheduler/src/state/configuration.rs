@@ -96,6 +96,7 @@ impl Configuration {
         ElectionBounds { min, max: read(MAX_ELECTION_TIMEOUT).unwrap_or(defaults.max).max(min) }
     }
 
+    /// Stores the file of the controller `of`, and applies what has been edited in it since its last report.
     fn take_file(&mut self, of: ControllerId, file: &ConfigFile, changed: WallMicros) {
         let value = |json: &String| ConfigValue { json: json.clone(), file: Some(of), changed };
         let Some(before) = self.files.insert(of, file.clone()) else {
@@ -109,15 +110,19 @@ impl Configuration {
             }
             return;
         };
+
+        // Only values that differ from the previous file are edits.
         for (key, json) in file.shared.iter().filter(|(key, json)| before.shared.get(*key) != Some(json)) {
             if self.values.get(key).is_none_or(|known| known.json != *json) {
                 self.values.insert(key.clone(), value(json));
             }
         }
+
         for key in before.shared.keys().filter(|key| !file.shared.contains_key(*key)) {
             let Some(known) = self.values.get_mut(key).filter(|known| known.file == Some(of)) else {
                 continue;
             };
+
             // The key was removed from this file. Fall back to another file, preferably one with the same value.
             let others = self.files.iter().filter_map(|(other, file)| Some((*other, file.shared.get(key)?)));
             match others.min_by_key(|(_, json)| **json != known.json) {
@@ -125,7 +130,9 @@ impl Configuration {
                 Some((other, json)) => {
                     *known = ConfigValue { json: json.clone(), file: Some(other), changed }
                 }
-                None => drop(self.values.remove(key)),
+                None => {
+                    self.values.remove(key);
+                }
             }
         }
     }
@@ -147,9 +154,12 @@ impl State {
     pub(super) fn configure(&mut self, command: &ConfigCommand) -> Result<Outcome, Refusal> {
         let mut new = Configuration::clone(&self.configuration);
         new.files.retain(|id, _| self.controllers.contains(id));
+
         match command {
             ConfigCommand::Set { .. } if !new.is_shared() => return Err(Refusal::NotUpgraded),
-            ConfigCommand::Set { key, value: None } => drop(new.values.remove(key)),
+            ConfigCommand::Set { key, value: None } => {
+                new.values.remove(key);
+            }
             ConfigCommand::Set { key, value: Some(json) } => {
                 new.values
                     .insert(key.clone(), ConfigValue { json: json.clone(), file: None, changed: self.wall });
@@ -165,11 +175,14 @@ impl State {
             }
             ConfigCommand::EndLongLeases { .. } => return Ok(Outcome::Done),
         }
+
         let bytes: usize = new.values.iter().map(|(key, value)| key.len() + value.json.len()).sum();
         check_limit("the size of the configuration in bytes", bytes as u64, agreed::CONFIG_BYTES as u64)?;
+
         // Only joined machines have leases, so earlier leases matter only if there are any such machines.
         let earlier = if self.machines.nodes().next().is_some() { new.longest_lease } else { Millis(0) };
         new.longest_lease = earlier.max(new.limits(&Limits::default()).lost_after);
+
         new.revision += 1;
         self.configuration = Arc::new(new);
         Ok(Outcome::Done)

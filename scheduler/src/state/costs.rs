@@ -304,8 +304,12 @@ impl State {
         let capacity = self.pool(node.pool)?.capacity();
         let price = vm.price;
         let was_ready = vm.was_ready;
-        let dedicated_price = self.rentals.pool(pool).and_then(|pool| pool.dedicated_price);
-        let dedicated_price = dedicated_price.filter(|_| price > 0).unwrap_or(price);
+
+        // Without both prices, no saving is counted.
+        let dedicated_price = match self.rentals.pool(pool).and_then(|pool| pool.dedicated_price) {
+            Some(dedicated_price) if price > 0 => dedicated_price,
+            _ => price,
+        };
         let find_spot_saving =
             |micros| nanos(dedicated_price, micros).cast_signed() - nanos(price, micros).cast_signed();
 
@@ -316,6 +320,7 @@ impl State {
         let all = parts.iter().map(|(_, _, part)| part).sum::<u64>().max(WHOLE);
         let is_unused = parts.is_empty();
 
+        // Bill each attempt, both by day and by run.
         let mut left = micros;
         for (fence, run, part) in parts {
             let vm_micros = (u128::from(micros) * u128::from(part) / u128::from(all)) as u64;
@@ -326,7 +331,9 @@ impl State {
                 merge_saving: nanos(self.find_merge_saving(fence).unwrap_or(0), micros),
                 ..CostParts::default()
             };
+            debug_assert!(vm_micros <= left, "the attempts of {id} pay for more than its time");
             left -= vm_micros;
+
             let key = self.cost_key(pool, Some(run))?;
             let ledger = &mut self.rentals.ledger;
             ledger.add(day, key, cost);
@@ -336,11 +343,14 @@ impl State {
             *self.rentals.vms.get_mut(&id)?.unsaved.entry(fence).or_default() += cost.work;
         }
 
-        let (boot, idle) = if was_ready { (0, nanos(price, left)) } else { (nanos(price, left), 0) };
+        // The rest of the VM's time is idle time, or boot time until it is ready.
+        let boot = if was_ready { 0 } else { nanos(price, left) };
+        let idle = if was_ready { nanos(price, left) } else { 0 };
         let key = self.cost_key(pool, None)?;
         let spot_saving = find_spot_saving(left);
         let rest = CostParts { boot, idle, vm_micros: left, spot_saving, ..CostParts::default() };
         self.rentals.ledger.add(day, key, rest);
+
         if self.has_reached(migration::FIRM_LIMITS) {
             let notes = &mut self.rentals.vms.get_mut(&id)?.notes;
             notes.unused = if is_unused { notes.unused.saturating_add(boot + idle) } else { 0 };

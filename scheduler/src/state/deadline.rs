@@ -71,6 +71,7 @@ mod tests {
         assert!(!deadline.is_behind(hours(2.75), hours(5.5)) && deadline.is_behind(hours(2.75), hours(5.6)));
         assert_eq!(deadline.ahead_in(hours(2.75), hours(5.75)), Some(hours(0.75)));
         assert_eq!(deadline.ahead_in(hours(3.5), hours(6.5)), Some(Millis(0)));
+
         // Too little time is left before the deadline to pause the run again.
         assert_eq!(deadline.behind_after(hours(9.9)), hours(19.4));
         assert_eq!(deadline.ahead_in(hours(0.0), hours(9.6)), None);

@@ -56,7 +56,10 @@ impl ElasticRun {
     /// Returns the time from which the run has two resizes left, one to grow and one to shrink, or `None` if it has now.
     pub fn find_growth_pause(&self, now: Millis) -> Option<Millis> {
         let kept = agreed::RESIZES_PER_HOUR - 1;
-        (self.count_recent_resizes(now) >= kept).then(|| self.resizes[self.resizes.len() - kept].after(HOUR))
+        if self.count_recent_resizes(now) < kept {
+            return None;
+        }
+        Some(self.resizes[self.resizes.len() - kept].after(HOUR))
     }
 
     pub(super) fn record_resize(&mut self, now: Millis) {
@@ -67,6 +70,7 @@ impl ElasticRun {
     /// Records a checkpoint that has saved `elapsed` of the running time of `size` members.
     pub(super) fn record_checkpoint(&mut self, elapsed: Millis, size: u32, is_stopping: bool) {
         self.saved_work = self.saved_work.after(Millis(elapsed.0.saturating_mul(size.into())));
+
         // A checkpoint that answers a stop notice, or only appends to a log, comes early. So the estimated interval
         // falls slowly but rises immediately.
         if !is_stopping {

@@ -293,6 +293,7 @@ impl Elements {
             Ending::Failed => self.failed += 1,
             Ending::Canceled => self.canceled += 1,
         }
+
         if self.count == 1 || [self.completed, self.failed, self.canceled].contains(&self.count) {
             // All elements ended in the same way, so the counts describe them fully and the map can be dropped.
             self.ended = EndedMap::default();
@@ -314,11 +315,14 @@ impl Elements {
             self.count_ended(element, Ending::Canceled);
             return vec![(element, element + 1)];
         }
+
         let mut ranges: Vec<(u32, u32)> =
             self.returned.keys().map(|element| (*element, element + 1)).collect();
         for element in std::mem::take(&mut self.returned).into_keys() {
             self.count_ended(element, Ending::Canceled);
         }
+
+        // Those that never left the queue are cancelled in bulk, without a record for each.
         let limit = self.limit();
         let fresh = self.fresh_ranges(limit);
         if !fresh.is_empty() {
@@ -351,6 +355,7 @@ impl Elements {
             1 if self.is_over() => vec![0],
             _ => self.ended.iter().collect(),
         };
+
         for element in &ended {
             self.returned.insert(*element, tries);
         }
@@ -380,8 +385,10 @@ impl Elements {
         if self.failed + self.canceled == 0 {
             return 0;
         }
+
         self.spread_endings();
         let mut retried = u64::from(self.lift_cut());
+
         // A run with a single element never stores its ending in the map.
         let ended: Vec<u32> = if self.count == 1 { vec![0] } else { self.ended.iter().collect() };
         for element in ended {
@@ -407,13 +414,13 @@ impl Elements {
             (self.failed, Ending::Failed),
             (self.canceled, Ending::Canceled),
         ];
-        if let Some((_, ending)) =
-            all.into_iter().find(|(count, _)| *count == self.count).filter(|_| self.count > 1)
-        {
-            let limit = self.limit();
-            for element in 0..limit {
-                self.ended.set(element, Some(ending));
-            }
+        let Some((_, ending)) = all.into_iter().find(|(count, _)| *count == self.count) else { return };
+        if self.count <= 1 {
+            return;
+        }
+
+        for element in 0..self.limit() {
+            self.ended.set(element, Some(ending));
         }
     }
 
@@ -424,10 +431,12 @@ impl Elements {
         if ending == Ending::Completed {
             return false;
         }
+
         if self.cut.is_some_and(|cut| element >= cut) {
             self.materialize_cut();
         }
         self.spread_endings();
+
         match ending {
             Ending::Completed => {}
             Ending::Failed => self.failed -= 1,
@@ -487,7 +496,8 @@ impl EndedMap {
         let page = self.0.entry(element / PER_PAGE as u32).or_insert_with(|| Arc::new(vec![0; PER_PAGE / 4]));
         let at = element as usize % PER_PAGE;
         let byte = &mut Arc::make_mut(page)[at / 4];
-        *byte = *byte & !(3 << (at % 4 * 2)) | bits << (at % 4 * 2);
+        let shift = at % 4 * 2;
+        *byte = (*byte & !(3 << shift)) | (bits << shift);
     }
 }
 

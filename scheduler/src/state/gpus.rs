@@ -66,11 +66,13 @@ impl<'a> GpuNames<'a> {
     pub(crate) fn select(&self, wanted: Option<&str>, min_memory_mib: u64) -> Devices {
         let is_match = |record: &GpuRecord| {
             let reported = Some(record.model.as_str()).filter(|model| !model.is_empty());
-            let mut names = reported.into_iter().chain(self.label.filter(|label| Some(*label) != reported));
+            let other_label = self.label.filter(|label| Some(*label) != reported);
+            let mut names = reported.into_iter().chain(other_label);
             let name = reported.or(self.label).unwrap_or_default();
             wanted.is_none_or(|wanted| names.any(|name| self.matches(name, record, wanted)))
                 && gpu_model::has_memory(name, record.memory_mib, min_memory_mib)
         };
+
         if self.is_mixed() {
             return (0..self.records.len()).filter(|device| is_match(&self.records[*device])).collect();
         }
@@ -95,7 +97,10 @@ impl State {
     /// Returns the report that a new VM is expected to make, for simulations: it has the GPU models of its pool's other VMs.
     /// A gang that needs one model could otherwise never use old and new VMs together.
     pub(crate) fn predict_gpu_report(&self, node: NodeId) -> Option<Observation> {
-        let pool = self.node(node).filter(|_| self.gpu_records(node).is_empty())?.pool;
+        if !self.gpu_records(node).is_empty() {
+            return None;
+        }
+        let pool = self.node(node)?.pool;
         let (_, sibling) = self.gpus.iter().find(|(other, inventory)| {
             !inventory.records.is_empty() && self.node(*other).is_some_and(|other| other.pool == pool)
         })?;
@@ -151,17 +156,21 @@ impl State {
         {
             return Some(GpuOutage::Unhealthy(reason));
         }
-        self.gpu_drain(node, device).map(GpuOutage::Drained).or_else(|| {
-            let process = record.filter(|record| !record.is_foreign_use_small)?.foreign_use.as_deref()?;
-            let is_excluded = self.excludes_foreign_gpus(self.node(node)?.pool);
-            (is_excluded && !mutants::is(Mutant::UseExcludedGpu)).then_some(GpuOutage::Foreign(process))
-        })
+        if let Some(reason) = self.gpu_drain(node, device) {
+            return Some(GpuOutage::Drained(reason));
+        }
+
+        let process = record.filter(|record| !record.is_foreign_use_small)?.foreign_use.as_deref()?;
+        let is_excluded = self.excludes_foreign_gpus(self.node(node)?.pool);
+        (is_excluded && !mutants::is(Mutant::UseExcludedGpu)).then_some(GpuOutage::Foreign(process))
     }
 
     /// Returns the GPUs of a node that have an [outage](State::find_gpu_outage).
     pub fn find_blocked_gpus(&self, node: NodeId) -> Devices {
-        let count =
-            self.gpus.get(&node).and_then(|_| self.node(node)).map_or(0, |node| node.gpus.free().len());
+        if !self.gpus.contains(&node) {
+            return Devices::NONE;
+        }
+        let count = self.node(node).map_or(0, |node| node.gpus.free().len());
         (0..count).filter(|device| self.find_gpu_outage(node, *device).is_some()).collect()
     }
 
@@ -194,7 +203,10 @@ impl State {
     /// Returns the model of a node's GPUs, or `None` if it is unknown or they have several.
     pub fn gpu_model(&self, node: NodeId) -> Option<&str> {
         let names = self.find_gpu_names(node);
-        names.label.or_else(|| names.find_model(0).filter(|_| !names.is_mixed()))
+        if names.label.is_some() || names.is_mixed() {
+            return names.label;
+        }
+        names.find_model(0)
     }
 
     /// Returns the GPUs of `node` that match `model` and have at least `min_memory_mib` of memory, whether or not they
@@ -208,10 +220,12 @@ impl State {
     /// run, the result is [`Devices::ALL`].
     pub fn find_matching_gpus(&self, node: NodeId, run: RunId) -> Devices {
         let Some(settings) = self.settings(run) else { return Devices::ALL };
-        let (wanted, min_memory_mib) = (settings.require.get(GPU_LABEL), settings.gpus.min_memory_mib);
+        let wanted = settings.require.get(GPU_LABEL);
+        let min_memory_mib = settings.gpus.min_memory_mib;
         if wanted.is_none() && min_memory_mib == 0 {
             return Devices::ALL;
         }
+
         let names = self.find_gpu_names(node);
         let found = match wanted.zip(names.label) {
             // Controllers of earlier releases apply the same log and match any substring of the label, so do the same.
@@ -226,6 +240,7 @@ impl State {
             }
             _ => names.select(wanted.map(String::as_str), min_memory_mib),
         };
+
         // A cloud may name a GPU model differently from the driver, so trust the submitter's `matching_pools` for the
         // whole node.
         let is_vouched_for =

@@ -77,17 +77,24 @@ impl State {
         if !self.has_reached(migration::HOME_POOLS) {
             return;
         }
+
         let home = self.home_pool(id).unwrap_or(from);
         let has_inherited_team = self.has_inherited_team(id);
         let Some(run) = self.runs.get_mut(id) else { return };
         let is_away = run.pool != home;
+
+        // A run without a team of its own has the team of its home pool while it is away, and none at home.
         let team = &mut run.terms.get_or_insert_default().team;
         let mut inherited_team = None;
         if team.is_none() || has_inherited_team {
             let of_home = self.pools.get(&home).and_then(|pool| pool.settings.team.as_deref());
-            inherited_team = team.take().or_else(|| of_home.map(Box::from)).filter(|_| is_away);
+            let of_run = team.take();
+            if is_away {
+                inherited_team = of_run.or_else(|| of_home.map(Box::from));
+            }
             team.clone_from(&inherited_team);
         }
+
         if is_away {
             self.guests.insert(id, Guest { home, moved: self.now, inherited_team, home_terms });
         } else {

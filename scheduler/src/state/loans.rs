@@ -5,6 +5,7 @@
 //! rest.
 
 use super::State;
+use super::nodes::Node;
 use super::runs::Attempt;
 use crate::command::{LoanOffer, Place};
 use crate::gpus::{Devices, Gpus};
@@ -62,7 +63,8 @@ impl State {
         let run = self.run(id)?;
         let capacity = self.node(node).filter(|node| node.pool == run.pool)?.capacity(self.pool(run.pool)?);
         let has_labels = run.demand().require == 0 || self.fulfils(node, id);
-        Some(run.need.on(capacity)).filter(|need| has_labels && capacity.fits(need))
+        let need = run.need.on(capacity);
+        (has_labels && capacity.fits(&need)).then_some(need)
     }
 
     /// Returns `true` if `run` is a descendant of `lender` that may borrow from it. Before
@@ -77,25 +79,60 @@ impl State {
         let lender = self.attempt(offer.lender).filter(|lender| lender.stopping.is_none())?;
         let child = self.run(offer.child).filter(|run| run.gang().is_none() && run.startable() > 0)?;
         let node = self.node(lender.node)?;
+        if !self.is_open_to_loan(offer, lender, node) {
+            return None;
+        }
+
+        // The first borrower is always allowed, which guarantees progress. Further borrowers are limited, or a recursion
+        // would start all its calls at once.
+        let need = self.need_on(offer.child, lender.node)?;
+        let unused = self.measure_unused(offer, lender.node, *node.capacity(self.pool(node.pool)?));
+        let may_run_more = self.workspace_of(child.workspace)?.room() > 0;
+        let is_allowed = match self.sum_lent(offer.lender, lender.node) {
+            Some(lent) => may_run_more && lender.granted().fits(&lent.plus(&need)),
+            None => true,
+        };
+        if !is_allowed || !unused.fits(&need) {
+            return None;
+        }
+
+        // Waiting attempts lend their quota along with their resources.
+        if !self.allows_start_after(offer.child, Some(lender.node), &|fence| offer.waiting.contains(&fence)) {
+            return None;
+        }
+
+        let (devices, shared) = self.devices_for(offer, source, lender, &need)?;
+        let max_taken = self.find_max_taken(offer, source, need, node.free, unused.minus(&need)?)?;
+        let expires = self.find_loan_expiry(lender);
+        let loan =
+            Loan { lender: offer.lender, waiting: offer.waiting.clone(), resources: need, devices, expires };
+        Some(PlannedLoan { loan, max_taken, shared })
+    }
+
+    /// Returns whether the child in `offer` may borrow from `lender`, and may start on its `node`.
+    fn is_open_to_loan(&self, offer: &LoanOffer, lender: &Attempt, node: &Node) -> bool {
         // A draining node may still lend as a last resort, because the drain waits for the lender, which waits for its
         // children.
         let is_open = node.is_ready() || (offer.is_last_resort && (node.gives_way() || node.is_cordoned()));
+        if !is_open || self.is_in_maintenance(lender.node, self.wall()) {
+            return false;
+        }
+
         // An unhealthy node would reject the child repeatedly.
         let rejects = self.has_reached(migration::NODE_HEALTH) && self.health_problem(lender.node).is_some();
-        let is_closed = !is_open || self.is_in_maintenance(lender.node, self.wall());
-        if is_closed || rejects || !self.may_borrow_from(offer.child, lender.slot.run) {
-            return None;
+        if rejects || !self.may_borrow_from(offer.child, lender.slot.run) {
+            return false;
         }
+
         // A child with its lender's rights gains nothing that the lender does not have already.
-        if !self.admits_user(lender.node, offer.child)
-            && self.owner(offer.child) != self.owner(lender.slot.run)
-        {
-            return None;
-        }
-        let need = self.need_on(offer.child, lender.node)?;
-        let mut unused = *node.capacity(self.pool(node.pool)?);
-        let mut lent: Option<Resources> = None;
-        for (fence, attempt) in self.attempts_on(lender.node) {
+        self.admits_user(lender.node, offer.child) || self.owner(offer.child) == self.owner(lender.slot.run)
+    }
+
+    /// Returns the part of a node's `capacity` that a borrower could use. Waiting attempts leave their CPUs, but their
+    /// memory only as a last resort. GPUs are [counted separately](State::measure_unused_gpus).
+    fn measure_unused(&self, offer: &LoanOffer, node: NodeId, capacity: Resources) -> Resources {
+        let mut unused = capacity;
+        for (fence, attempt) in self.attempts_on(node) {
             let granted = attempt.granted();
             let waits = offer.waiting.contains(&fence);
             if !waits {
@@ -104,39 +141,48 @@ impl State {
             if !waits || !offer.is_last_resort {
                 unused.memory_mib = unused.memory_mib.saturating_sub(granted.memory_mib);
             }
-            if attempt.loan.as_ref().is_some_and(|loan| loan.lender == offer.lender) {
-                lent = Some(lent.unwrap_or_default().plus(&granted));
+        }
+        unused
+    }
+
+    /// Sums the resources of the borrowers of `lender` on `node`. Returns `None` if it has none.
+    fn sum_lent(&self, lender: Fence, node: NodeId) -> Option<Resources> {
+        let mut lent: Option<Resources> = None;
+        for (_, attempt) in self.attempts_on(node) {
+            if attempt.loan.as_ref().is_some_and(|loan| loan.lender == lender) {
+                lent = Some(lent.unwrap_or_default().plus(&attempt.granted()));
             }
         }
-        // The first borrower is always allowed, which guarantees progress. Further borrowers are limited, or a
-        // recursion would start all its calls at once.
-        let may_run_more = self.workspace_of(child.workspace)?.room() > 0;
-        let is_allowed = lent.is_none_or(|lent| may_run_more && lender.granted().fits(&lent.plus(&need)));
-        // Waiting attempts lend their quota along with their resources.
-        let has_quota = || {
-            self.allows_start_after(offer.child, Some(lender.node), &|fence| offer.waiting.contains(&fence))
-        };
-        if !is_allowed || !unused.fits(&need) || !has_quota() {
-            return None;
-        }
-        let (devices, shared) = self.devices_for(offer, source, lender, &need)?;
+        lent
+    }
+
+    /// Returns the CPUs and memory that a borrower with `need` may take from the `free` capacity of its node, or `None` if
+    /// quota allows too little. `slack` is what remains unused once the borrower runs.
+    fn find_max_taken(
+        &self,
+        offer: &LoanOffer,
+        source: LoanSource,
+        need: Resources,
+        free: Resources,
+        slack: Resources,
+    ) -> Option<Resources> {
         // What a borrower takes from the node counts towards its quota. At a limit, it takes only what is not lent.
-        let bound = |taken: Resources, unlent: Resources| {
-            let taken = if source == LoanSource::LentFirst && taken.fits(&unlent) { unlent } else { taken };
-            [taken, unlent].into_iter().find(|part| self.may_take(offer, *part, Devices::NONE))
+        let choose = |wanted: Resources, unlent: Resources| {
+            let wanted =
+                if source == LoanSource::LentFirst && wanted.fits(&unlent) { unlent } else { wanted };
+            [wanted, unlent].into_iter().find(|part| self.may_take(offer, *part, Devices::NONE))
         };
+
         let cpus = |vcpu| Resources { vcpu, ..Resources::default() };
+        let wanted_cpus = cpus(need.vcpu.min(free.vcpu));
+        let unlent_cpus = cpus(free.vcpu.saturating_sub(slack.vcpu));
+        let max_cpus = choose(wanted_cpus, unlent_cpus)?;
+
         let memory = |memory_mib| Resources { memory_mib, ..Resources::default() };
-        let (free, slack) = (node.free, unused.minus(&need)?);
-        let max_cpus = bound(cpus(need.vcpu.min(free.vcpu)), cpus(free.vcpu.saturating_sub(slack.vcpu)))?;
-        let max_memory = bound(
-            memory(need.memory_mib.min(free.memory_mib)),
-            memory(free.memory_mib.saturating_sub(slack.memory_mib)),
-        )?;
-        let expires = self.find_loan_expiry(lender);
-        let loan =
-            Loan { lender: offer.lender, waiting: offer.waiting.clone(), resources: need, devices, expires };
-        Some(PlannedLoan { loan, max_taken: max_cpus.plus(&max_memory), shared })
+        let wanted_memory = memory(need.memory_mib.min(free.memory_mib));
+        let unlent_memory = memory(free.memory_mib.saturating_sub(slack.memory_mib));
+        let max_memory = choose(wanted_memory, unlent_memory)?;
+        Some(max_cpus.plus(&max_memory))
     }
 
     /// Returns the time at which a loan from `lender` expires, or `None` if it never does.
@@ -177,61 +223,73 @@ impl State {
         lender: &Attempt,
         need: &Resources,
     ) -> Option<(Devices, Devices)> {
-        let (count, each) = need.gpus()?.parts();
+        let (count, per_device) = need.gpus()?.parts();
         let free = self.node(lender.node)?.gpus.free();
-        let mut unused = vec![Gpus::WHOLE; free.len()];
-        for (fence, attempt) in self.attempts_on(lender.node) {
+        let unused = self.measure_unused_gpus(offer, lender.node, free.len())?;
+        let is_free = |device: usize| free[device] >= per_device;
+        let is_lent = |device: usize| unused[device].saturating_sub(free[device]) >= per_device;
+
+        // List the GPUs that have room for the borrower: the freest first, and then the lender's.
+        let booked = self.find_gpus_booked_for_others(offer.child, lender);
+        let booked = booked.union(self.find_gpus_limited_by_bookings(offer.child, lender));
+        let usable = self.find_usable_gpus(lender.node, offer.child).difference(booked);
+        let exclusive = self.find_exclusive_gpus(lender.node);
+        let has_room = |device: usize| {
+            unused[device] >= if exclusive.contains(device) { Gpus::WHOLE } else { per_device }
+        };
+        let mut devices: Vec<usize> =
+            (0..free.len()).filter(|device| has_room(*device) && usable.contains(*device)).collect();
+        let of_lender = lender.granted_devices();
+        devices.compact_sort_by_key(|device| (Reverse(free[*device]), !of_lender.contains(*device), *device));
+
+        let is_within_quota = |chosen: &[usize], shared: Devices| {
+            // A GPU of which the lenders hold too small a part needs quota as if it were free.
+            let taken: Devices =
+                chosen.iter().copied().filter(|device| is_free(*device) || !is_lent(*device)).collect();
+            let taken = taken.difference(shared);
+            let gpu_milli = u32::from(per_device) * taken.count() as u32;
+            self.may_take(offer, Resources { gpu_milli, ..Resources::default() }, taken)
+        };
+
+        // If the free GPUs must be left to others, put the lent ones first.
+        let mut shared = Devices::NONE;
+        if source == LoanSource::LentFirst || !is_within_quota(devices.get(..count)?, shared) {
+            shared = devices.iter().copied().filter(|device| is_lent(*device)).collect();
+
+            // A free GPU goes before one that is lent in part, because the rest of that one would not be charged.
+            devices.compact_sort_by_key(|device| {
+                let is_shared = shared.contains(*device);
+                let is_lent_in_part = !is_shared && !is_free(*device);
+                (!is_shared, is_lent_in_part, !of_lender.contains(*device), *device)
+            });
+        }
+
+        let chosen = devices.get(..count).filter(|chosen| is_within_quota(chosen, shared))?;
+        let names = self.find_gpu_names(lender.node);
+        let is_mixed = chosen.windows(2).any(|pair| names.find_model(pair[0]) != names.find_model(pair[1]));
+        let must_be_uniform = self.settings(offer.child).is_some_and(|settings| settings.gpus.is_uniform);
+        if is_mixed && must_be_uniform {
+            return None;
+        }
+        Some((chosen.iter().copied().collect(), shared))
+    }
+
+    /// Returns the thousandths that a borrower could use of each of the `count` GPUs of `node`. Only waiting attempts of
+    /// the borrower's owner leave their GPUs, and only as a last resort.
+    fn measure_unused_gpus(&self, offer: &LoanOffer, node: NodeId, count: usize) -> Option<Vec<u16>> {
+        let mut unused = vec![Gpus::WHOLE; count];
+        for (fence, attempt) in self.attempts_on(node) {
             let is_same_user = self.owner(attempt.slot.run) == self.owner(offer.child);
             if offer.is_last_resort && is_same_user && offer.waiting.contains(&fence) {
                 continue;
             }
+
             let (_, used) = attempt.granted().gpus()?.parts();
             for device in attempt.granted_devices().iter() {
                 let left = unused.get_mut(device)?;
                 *left = left.saturating_sub(used);
             }
         }
-        let booked = self.find_gpus_booked_for_others(offer.child, lender);
-        let booked = booked.union(self.find_gpus_limited_by_bookings(offer.child, lender));
-        let usable = self.find_usable_gpus(lender.node, offer.child).difference(booked);
-        let exclusive = self.find_exclusive_gpus(lender.node);
-        let has_room =
-            |device: usize| unused[device] >= if exclusive.contains(device) { Gpus::WHOLE } else { each };
-        let mut devices: Vec<usize> =
-            (0..free.len()).filter(|device| has_room(*device) && usable.contains(*device)).collect();
-        let own = lender.granted_devices();
-        devices.compact_sort_by_key(|device| (Reverse(free[*device]), !own.contains(*device), *device));
-        let is_within_quota = |chosen: &[usize], shared: Devices| {
-            // A GPU of which the lenders hold too small a part needs quota as if it were free.
-            let needs_quota = |device: &usize| {
-                free[*device] >= each || unused[*device].saturating_sub(free[*device]) < each
-            };
-            let taken: Devices = chosen.iter().copied().filter(needs_quota).collect();
-            let taken = taken.difference(shared);
-            let gpu_milli = u32::from(each) * taken.count() as u32;
-            self.may_take(offer, Resources { gpu_milli, ..Resources::default() }, taken)
-        };
-        let mut shared = Devices::NONE;
-        if source == LoanSource::LentFirst || !is_within_quota(devices.get(..count)?, shared) {
-            shared = devices
-                .iter()
-                .copied()
-                .filter(|device| unused[*device].saturating_sub(free[*device]) >= each)
-                .collect();
-            // A free GPU goes before one that is lent in part, because the rest of that one would not be charged.
-            devices.compact_sort_by_key(|device| {
-                (
-                    !shared.contains(*device),
-                    !shared.contains(*device) && free[*device] < each,
-                    !own.contains(*device),
-                    *device,
-                )
-            });
-        }
-        let chosen = devices.get(..count).filter(|chosen| is_within_quota(chosen, shared))?;
-        let names = self.find_gpu_names(lender.node);
-        let is_mixed = chosen.windows(2).any(|pair| names.find_model(pair[0]) != names.find_model(pair[1]));
-        let must_be_uniform = self.settings(offer.child).is_some_and(|settings| settings.gpus.is_uniform);
-        (!is_mixed || !must_be_uniform).then(|| (chosen.iter().copied().collect(), shared))
+        Some(unused)
     }
 }

@@ -94,10 +94,8 @@ impl Machines {
     /// Returns the nodes of the machine whose public key has the digest `key`. The list is empty if the machine was
     /// revoked.
     pub fn nodes_with_key(&self, key: ContentId) -> Vec<NodeId> {
-        let of = |(node, machine): (NodeId, &MachineNode)| {
-            (machine.key == key && !machine.is_revoked).then_some(node)
-        };
-        self.nodes.iter().filter_map(of).collect()
+        let nodes = self.nodes.iter().filter(|(_, machine)| machine.key == key && !machine.is_revoked);
+        nodes.map(|(node, _)| node).collect()
     }
 
     /// Returns the nodes of the machine that `node` is on, including itself. They joined together, so no node of another
@@ -111,6 +109,7 @@ impl Machines {
         {
             first = earlier;
         }
+
         self.nodes
             .range(first..)
             .take_while(|(_, machine)| machine.key == own.key)
@@ -120,10 +119,8 @@ impl Machines {
 
     /// Returns the nodes of the machine called `name`. The list is empty if the machine was revoked.
     pub fn nodes_with_name(&self, name: &str) -> Vec<NodeId> {
-        let of = |(node, machine): (NodeId, &MachineNode)| {
-            (*machine.name == *name && !machine.is_revoked).then_some(node)
-        };
-        self.nodes.iter().filter_map(of).collect()
+        let nodes = self.nodes.iter().filter(|(_, machine)| *machine.name == *name && !machine.is_revoked);
+        nodes.map(|(node, _)| node).collect()
     }
 
     /// Returns the join tokens, each with the digest of its secret.

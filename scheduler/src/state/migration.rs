@@ -18,7 +18,6 @@ impl State {
 }
 
 // Machine version 2
-
 /// History receives the settings of pools that change, and a run that was not needed does not count as failed.
 pub(super) const JOB_SETTINGS: Migration = Migration(2);
 
@@ -32,7 +31,6 @@ pub(super) const EVICTIONS_ONCE: Migration = Migration(2);
 pub(super) const LAST_ENDS: Migration = Migration(2);
 
 // Machine version 3
-
 /// A revoked machine reports when its runs have stopped.
 pub(super) const STOPPED_MACHINES: Migration = Migration(3);
 
@@ -69,7 +67,6 @@ pub(super) const GANG_DOMAINS: Migration = Migration(3);
 pub(super) const USAGE_OF_POOLS: Migration = Migration(3);
 
 // Machine version 4
-
 /// The core records and checks the owners of assets and secrets, and a new user inherits nothing from a deleted user of
 /// the same name.
 pub(super) const OWNERS: Migration = Migration(4);
@@ -111,7 +108,6 @@ pub(super) const STALLS: Migration = Migration(4);
 pub(super) const FAILURE_RATES: Migration = Migration(4);
 
 // Machine version 5
-
 /// A run that moves remembers its home pool and stays charged to that pool's team, and a run that requires a GPU model
 /// can use pools of VMs.
 pub(super) const HOME_POOLS: Migration = Migration(5);
@@ -135,7 +131,6 @@ pub(super) const GPU_RECORDS: Migration = Migration(5);
 pub(super) const BOOKINGS: Migration = Migration(5);
 
 // Machine version 6
-
 /// One command applies all stops and claims of a decision, all members of a gang get their notice together, history
 /// records the reason for a stop, and a pool can pin a run.
 pub(super) const REARRANGEMENTS: Migration = Migration(6);
@@ -163,7 +158,6 @@ pub(super) const HELD_LIMITS: Migration = Migration(6);
 pub(super) const CLOCK_STEPS: Migration = Migration(6);
 
 // Machine version 7
-
 /// An array's first failed element is announced.
 pub(super) const SORTED_REFUSALS: Migration = Migration(7);
 
@@ -190,7 +184,6 @@ pub(super) const RESUMED_MONTHS: Migration = Migration(7);
 pub(super) const KEYED_SUBMISSIONS: Migration = Migration(7);
 
 // Machine version 8
-
 /// A VM that its cloud accepts, and then ends for lack of capacity, does not count as a failed boot.
 pub(super) const LATE_SHORTAGES: Migration = Migration(8);
 

@@ -197,6 +197,7 @@ impl Pool {
         if let Some(history) = self.people.get_mut(team).and_then(|users| users.get_mut(user)) {
             return change(history);
         }
+
         // Pruning scans every person, so do it only when the table grows.
         self.forget_idle_people(now);
         change(self.people.entry(team.into()).or_default().entry(user.into()).or_default());
@@ -207,10 +208,10 @@ impl Pool {
         if self.settings.order != QueueOrder::People {
             return self.people.clear();
         }
-        self.people
-            .values_mut()
-            .flat_map(BTreeMap::values_mut)
-            .for_each(|history| history.set_rate(now, 0, 0));
+        for history in self.people.values_mut().flat_map(BTreeMap::values_mut) {
+            history.set_rate(now, 0, 0);
+        }
+
         for ((team, user), part) in held {
             self.people.entry(team).or_default().entry(user).or_default().set_rate(now, part, 0);
         }
@@ -256,9 +257,11 @@ pub fn check(settings: &PoolSettings) -> Result<(), Refusal> {
         let max = settings.max_instances;
         return bad(format!("min_instances ({min}) is more than max_instances ({max})"));
     }
+
     if settings.size.capacity.gpu_milli > 1000 * Gpus::COUNT as u32 {
         return bad(format!("VM size {} {}", settings.size.name, BrokenRule::TooManyGpus.text()));
     }
+
     let fallbacks = settings.policy.fallbacks.len() as u64;
     check_limit("the number of fallbacks", fallbacks, agreed::FALLBACKS as u64)?;
     if settings.policy.fallbacks.iter().any(|name| name.eq_ignore_ascii_case(&settings.name)) {

@@ -58,8 +58,8 @@ impl Run {
     /// Returns the duration by which a pool with `short_first` ranks the run, or `None` in other pools. It is
     /// `Millis::NEVER` if nothing is known.
     pub(crate) fn find_ranking_time(&self) -> Option<Millis> {
-        let (time, served) =
-            (self.terms.as_ref()?.ranking_time?.min(self.find_stated_time()), self.service().served);
+        let time = self.terms.as_ref()?.ranking_time?.min(self.find_stated_time());
+        let served = self.service().served;
         Some(if time == Millis::NEVER && served.0 > 0 { served } else { time.max(served) })
     }
 }
@@ -83,7 +83,7 @@ impl State {
     /// Sets the time by which a run is ranked in its pool. The caller must update the index.
     pub(super) fn set_ranking_time(&mut self, id: RunId) {
         let is_ranked = self.run(id).is_some_and(|run| self.puts_short_first(run.pool));
-        let time = is_ranked.then(|| self.predict_run_time(id).unwrap_or(Millis::NEVER));
+        let time = if is_ranked { Some(self.predict_run_time(id).unwrap_or(Millis::NEVER)) } else { None };
         if let Some(run) = self.runs.get_mut(id).filter(|run| is_ranked || run.terms.is_some()) {
             run.terms.get_or_insert_default().ranking_time = time;
         }
@@ -98,23 +98,24 @@ impl State {
     /// Predicts how long an element of a run takes. Returns `None` if no run of its owner has ended in its pool.
     pub(super) fn predict_run_time(&self, id: RunId) -> Option<Millis> {
         let (run, key) = self.find_predicted_run(id)?;
-        let (recent, request) = (self.run_times.get(&key)?, hash_request(run));
+        let recent = self.run_times.get(&key)?;
+        let request = hash_request(run);
         let mean = recent.average(&|other| other == request).or_else(|| recent.average(&|_| true))?;
         Some(mean.max(Millis::seconds(1)))
     }
 
     /// Records that an element of the run `id` has taken `time`, for later predictions.
     pub(super) fn learn_run_time(&mut self, id: RunId, time: Millis) {
-        let Some((request, key)) = self.find_predicted_run(id).map(|(run, key)| (hash_request(run), key))
-        else {
-            return;
-        };
+        let Some((run, key)) = self.find_predicted_run(id) else { return };
+        let request = hash_request(run);
+
         if self.run_times.len() >= OWNERS_KEPT
             && !self.run_times.contains(&key)
             && let Some((quietest, _)) = self.run_times.iter().min_by_key(|(_, recent)| recent.updated)
         {
             self.run_times.remove(&quietest);
         }
+
         let mut runs = self.run_times.get(&key).map(|recent| recent.runs.clone()).unwrap_or_default();
         runs.drain(..runs.len().saturating_sub(RUNS_KEPT - 1));
         runs.push((request, time));

@@ -156,7 +156,10 @@ impl RentedPool {
     /// Returns the image for the pool's next VM: the configured one, or the proven one if the configured one has
     /// failed.
     pub fn image(&self) -> &str {
-        self.proven_image.as_ref().filter(|_| self.image_failure.is_some()).unwrap_or(&self.terms.image)
+        match &self.proven_image {
+            Some(proven) if self.image_failure.is_some() => proven,
+            _ => &self.terms.image,
+        }
     }
 
     /// Returns `true` if the image is new, so that one VM tries it before others are requested.
@@ -221,10 +224,9 @@ impl State {
         if self.quarantine_evidence(node).is_some() && !self.is_own_machine(node) {
             return true;
         }
-        let machine = self.machines.node(node).filter(|_| self.rentals.vm(node).is_some());
-        machine.is_some_and(|machine| {
-            machine.is_revoked || (machine.problem.is_some() && machine.drained.is_none())
-        })
+        let Some(machine) = self.machines.node(node) else { return false };
+        let is_unhealthy = machine.problem.is_some() && machine.drained.is_none();
+        self.rentals.vm(node).is_some() && (machine.is_revoked || is_unhealthy)
     }
 
     /// Returns the time since the release of the oldest VM of `account` that is released but still billed, or 0 if
@@ -253,25 +255,33 @@ impl State {
         let meters = self.meters(id)?;
         let settings = &self.pool(id)?.settings;
         let price = settings.size.hourly_price_micros;
+
+        // Start with the account's limit on the number of VMs.
         let account = self.rentals.account(&settings.region)?;
         let limit = u64::from(account.terms.max_vms);
         let used = u64::from(account.meter.vms);
         let vms = limit.saturating_sub(used);
         let mut tightest = SpendingRoom { vms, is_of_account: true, kind: SpendingKind::Vms, limit, used };
+
         for MeteredLimits { limits, meter, is_of_account } in meters {
             let headroom = |vms, kind, limit, used| SpendingRoom { vms, is_of_account, kind, limit, used };
             if price == 0 && limits.any() {
                 return Some(headroom(0, SpendingKind::NoPrice, 0, 0));
             }
+
             let spent = meter.month(wall);
-            if let Some(limit) =
-                limits.monthly.filter(|limit| spent >= *limit && !mutants::is(Mutant::RentPastLimit))
+            if let Some(limit) = limits.monthly
+                && spent >= limit
+                && !mutants::is(Mutant::RentPastLimit)
             {
                 return Some(headroom(0, SpendingKind::Monthly, limit, spent));
             }
-            let hourly = limits.hourly.map(|limit| (limit.saturating_sub(meter.hourly) / price, limit));
-            if let Some((vms, limit)) = hourly.filter(|(vms, _)| *vms < tightest.vms) {
-                tightest = headroom(vms, SpendingKind::Hourly, limit, meter.hourly);
+
+            if let Some(limit) = limits.hourly {
+                let vms = limit.saturating_sub(meter.hourly) / price;
+                if vms < tightest.vms {
+                    tightest = headroom(vms, SpendingKind::Hourly, limit, meter.hourly);
+                }
             }
         }
         Some(tightest)

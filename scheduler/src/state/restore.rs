@@ -40,8 +40,10 @@ impl State {
         let card = ControllerCard { supports: version::NEWEST, ..ControllerCard::default() };
         self.controllers = PageMap::default();
         self.controllers.insert(id, Controller { card, wish: DesiredRole::Voter, replaces: None });
+
         self.raise_version(version::NEWEST);
         self.is_standby = !takes_over;
+
         let nodes = self.machines.nodes().map(|(node, _)| node);
         let absent = nodes.filter(|node| self.is_own_machine(*node)).collect();
         self.machines.absent = absent;

@@ -240,8 +240,8 @@ impl RunQuotas {
             let amount = meter.measure(subject, holdings);
             meter.visit_bounds(subject, now, &mut |bound| {
                 let sum = bound.used;
-                let (UseBound { level, cause, used, available }, devices) =
-                    self.bound_devices(at, subject, holdings, bound);
+                let (bound, devices) = self.bound_devices(at, subject, holdings, bound);
+                let UseBound { level, cause, used, available } = bound;
                 if available < amount {
                     let key = RunQuotaKey::from_scope(meter.scope().clone(), level.name(subject));
                     let is_rounded_up = used > sum || devices > amount;
@@ -263,7 +263,8 @@ impl RunQuotas {
     /// Returns `None` if no budget applies.
     pub(crate) fn find_next_period(&self, pool: &PoolSettings, now: Now) -> Option<Millis> {
         // Every period starts at midnight, so checking at the next midnight covers all of them.
-        self.list_meters(pool).any(Meter::has_budget).then(|| Period::Day.remaining(now.wall))
+        let has_budget = self.list_meters(pool).any(Meter::has_budget);
+        if has_budget { Some(Period::Day.remaining(now.wall)) } else { None }
     }
 
     /// Adds `holdings` to the usage of `subject`.

@@ -301,9 +301,8 @@ impl Run {
 
     /// Returns the duration that is assumed for an element when deciding whether it ends before a booking.
     pub fn assumed_time(&self) -> Millis {
-        Some(self.expected_time())
-            .filter(|time| *time != Millis::NEVER)
-            .map_or(agreed::ASSUMED_RUN_TIME, rounded)
+        let time = self.expected_time();
+        if time == Millis::NEVER { agreed::ASSUMED_RUN_TIME } else { rounded(time) }
     }
 
     /// Returns the minimum time by which a run that crosses a booking must start ahead of that booking, so that its
@@ -332,8 +331,8 @@ impl Run {
     /// uses that of the first member.
     pub fn checkpoint(&self, element: u32) -> Option<ContentId> {
         let kept = &self.terms.as_ref()?.checkpoints;
-        let of_first =
-            || self.gang().filter(|_| !mutants::is(Mutant::LoneCheckpoint)).and_then(|_| kept.get(&0));
+        let may_use_first = self.gang().is_some() && !mutants::is(Mutant::LoneCheckpoint);
+        let of_first = || if may_use_first { kept.get(&0) } else { None };
         let found = kept.get(&element).or_else(of_first);
         found.map(|checkpoint| checkpoint.content)
     }
@@ -344,6 +343,7 @@ impl Run {
         let Some(kept) = self.terms.as_ref().map(|extras| &extras.checkpoints) else {
             return ResumeOrder::default();
         };
+
         let (deciding, members) = if self.gang().is_some() {
             let members = kept.iter().map(|(rank, checkpoint)| (*rank, checkpoint.content));
             (kept.values().max_by_key(|checkpoint| checkpoint.fence), members.collect())
@@ -359,11 +359,13 @@ impl Run {
         if !self.has_pool() || is_held || self.begin().is_some() {
             return 0;
         }
+
         let counts = self.elements.counts();
         if self.gang().is_some() {
             let whole = counts.waiting == self.elements.count() && self.pending == 0;
             return if whole || mutants::is(Mutant::PartialGang) { counts.waiting } else { 0 };
         }
+
         let max = self.terms.as_ref().and_then(|extras| extras.max_concurrent).unwrap_or(u32::MAX);
         let max = max.saturating_add(u32::from(mutants::is(Mutant::OneMoreAtOnce)));
         if self.pending > 0 { 0 } else { counts.waiting.min(max.saturating_sub(counts.placed)) }

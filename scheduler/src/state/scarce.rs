@@ -55,11 +55,13 @@ impl ProviderShortages {
     /// Records a provider's refusal. The back-off grows with each consecutive refusal.
     pub fn refused(&mut self, source: Source, now: Millis, reason: String) {
         let scarce = self.0.entry(source).or_default();
+
         // Concurrent requests are refused together, so they increase the back-off only once.
         if scarce.refusals == 0 || scarce.retry_at <= now {
             scarce.retry_at = now.after(agreed::pause(scarce.refusals));
             scarce.refusals += 1;
         }
+
         // The refusal may arrive late, so also wait at least the minimum back-off from now.
         scarce.retry_at = scarce.retry_at.max(now.after(agreed::pause(0)));
         scarce.reason = reason;

@@ -99,6 +99,7 @@ impl Secrets {
     ) -> Result<(), Refusal> {
         check_room(self.by_workspace.get(workspace), name, key, value)?;
         self.set_key(key)?;
+
         let owner = self.get(workspace, name).and_then(|known| known.owner.clone());
         let secret = Secret { value: value.to_vec(), set: wall, owner };
         Arc::make_mut(&mut self.by_workspace)

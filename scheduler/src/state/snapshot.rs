@@ -68,6 +68,7 @@ mod tests {
             Some(state),
             "an image of a later version is read if possible"
         );
+
         // A later release may use a different format after the version field.
         let mut later = image.clone();
         later.truncate(MAGIC.len() + 5);

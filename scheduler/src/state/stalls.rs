@@ -174,6 +174,7 @@ impl State {
         if now < stalls.noticed.after(TIME_FOR_STACKS) {
             return None;
         }
+
         let rules = self.stall_rules(attempt.slot.run);
         let own = self.own_stall_rules(attempt.slot.run);
         let on_stall = StallCheck {
@@ -192,17 +193,20 @@ impl State {
             since: stalls.confirmed.idle_gpus,
             excused_until: self.find_end_of_idle_excuse(attempt.slot.run),
         };
+
         [on_stall, on_idle_gpus].iter().find_map(|check| self.stop_by_rule(check, attempt, now))
     }
 
     fn stop_by_rule(&self, check: &StallCheck, attempt: &Attempt, now: Millis) -> Option<StallStop> {
         let rule = check.rule.filter(|rule| rule.action != StallAction::Report)?;
+
         // Time that a parent may have spent waiting for its children does not count towards the stall.
         let since = check.since?.max(check.excused_until?);
         let lasted = now.since(since);
         if lasted < rule.after && !mutants::is(Mutant::StopStalledEarly) {
             return None;
         }
+
         let has_restarts_left =
             attempt.tries.stalled < rule.max_restarts || mutants::is(Mutant::RestartStalledForever);
         let wants_restart = rule.action == StallAction::Restart;
@@ -223,16 +227,21 @@ impl State {
         if self.find_limits_of(parent).is_none_or(|limits| limits.on_idle_gpus.is_none()) {
             return self.children_ended_at(parent);
         }
+
         let mut end = Millis(0);
         for (id, run) in self.descendants(parent).into_iter().filter_map(|id| Some((id, self.run(id)?))) {
             if self.pool(run.pool).is_none_or(|pool| run.need.on(pool.capacity()).gpu_milli == 0) {
                 continue;
             }
+
             let counts = run.elements.counts();
             if counts.placed > 0 || (run.startable() > 0 && self.allows_start_after(id, None, &|_| false)) {
                 return None;
             }
-            end = end.max(run.ended.filter(|_| counts.completed + counts.failed > 0).unwrap_or_default());
+            let has_run = counts.completed + counts.failed > 0;
+            if has_run && let Some(ended) = run.ended {
+                end = end.max(ended);
+            }
         }
         Some(end)
     }
@@ -253,12 +262,14 @@ impl State {
                 broken.push(format!("attempt {fence} has ended, but its stalls are kept"));
                 continue;
             };
+
             if stalls.stop.is_some() && attempt.stopping.is_none() {
                 broken.push(format!("a rule has decided to stop attempt {fence}, but it is not stopping"));
             }
             if stalls.stop.is_none() && attempt.stopping == Some(StopCause::Stalled) {
                 broken.push(format!("attempt {fence} is stopping for a stall, but no rule has decided that"));
             }
+
             let confirmed =
                 |member| self.stalls.get(&member).map(|other| other.confirmed).unwrap_or_default();
             if self.gang_members(fence).any(|(member, _)| confirmed(member) != stalls.confirmed) {

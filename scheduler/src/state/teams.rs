@@ -79,16 +79,20 @@ impl State {
     /// # Errors
     /// The principal is a member of other teams only, or the team is closed.
     pub fn check_team(&self, principal: &str, workspace: &str, team: Option<&str>) -> Result<(), Refusal> {
-        let (own, user) = (self.list_teams_of(principal, workspace), principal::user_of(principal));
+        let own = self.list_teams_of(principal, workspace);
+        let user = principal::user_of(principal);
         if team.is_some_and(|team| own.contains(&team))
             || self.users.role(principal, Some(workspace)) >= Some(AccessRole::Operator)
         {
             return Ok(());
         }
+
         if !own.is_empty() {
             return Err(Refusal::OtherTeam { user: user.to_owned(), own: own.join(", ") });
         }
+
         let Some(name) = team else { return Ok(()) };
+
         // A new team starts with zero usage, so inventing a team would put a run ahead of the teams that an operator
         // has set up.
         let is_closed = match self.list_teams(workspace).find(|(known, _)| *known == name) {
@@ -103,63 +107,63 @@ impl State {
     }
 
     pub(super) fn change_team(&mut self, change: &TeamChange) -> Result<Outcome, Refusal> {
-        let TeamChange {
-            workspace,
-            team: name,
-            add,
-            remove,
-            is_closed,
-            deletes,
-            default_for,
-            not_default_for,
-            max_price,
-            vm_sizes,
-            ..
-        } = change;
-        check_name("workspace", workspace)?;
-        check_name("team", name)?;
-        if let Some(unknown) = add.iter().find(|user| *user != SERVER_USER && self.users.get(user).is_none())
-        {
-            return Err(Refusal::UnknownUser(unknown.chars().take(300).collect()));
-        }
-        if let Some(user) =
-            default_for.iter().find(|user| !add.contains(user) && !self.is_member(user, workspace, name))
-        {
-            return Err(Refusal::NotInTeam { user: user.chars().take(300).collect(), team: name.clone() });
-        }
-        if let Some(sizes) = vm_sizes {
-            check_limit("the number of VM sizes", sizes.len() as u64, agreed::QUOTA_SCOPES)?;
-            sizes.iter().try_for_each(|size| check_name("VM size", size))?;
-        }
-        let others = self.list_teams(workspace).filter(|(known, _)| known != name).count();
-        check_limit("the number of teams", others as u64 + 1, agreed::TEAMS)?;
+        self.check_team_change(change)?;
+        let TeamChange { workspace, team: name, add, remove, default_for, not_default_for, .. } = change;
+
+        // A user has only one default team.
         let teams = Arc::make_mut(&mut self.teams);
         let of_workspace = teams.entry(workspace.clone()).or_default();
-        of_workspace
-            .values_mut()
-            .for_each(|team| team.default_for.retain(|user| !default_for.contains(user)));
+        for team in of_workspace.values_mut() {
+            team.default_for.retain(|user| !default_for.contains(user));
+        }
+
         // Choosing a team from sign-in as a default declares it, which must not open it to others.
         let stays_closed =
             add.is_empty() && !default_for.is_empty() && of_workspace.values().any(|team| team.is_closed);
         let team = of_workspace
             .entry(name.clone())
             .or_insert_with(|| DeclaredTeam { is_closed: stays_closed, ..DeclaredTeam::default() });
+
         team.default_for.extend(default_for.iter().cloned());
         team.default_for.retain(|user| !remove.contains(user) && !not_default_for.contains(user));
         team.members.extend(add.iter().cloned());
         team.members.retain(|user| !remove.contains(user));
-        team.is_closed = is_closed.unwrap_or(team.is_closed);
-        if let Some(price) = *max_price {
+        team.is_closed = change.is_closed.unwrap_or(team.is_closed);
+        if let Some(price) = change.max_price {
             team.max_price = (price > 0).then_some(price);
         }
-        if let Some(sizes) = vm_sizes {
+        if let Some(sizes) = &change.vm_sizes {
             team.vm_sizes.clone_from(sizes);
         }
-        if *deletes {
+
+        if change.deletes {
             of_workspace.remove(name);
             teams.retain(|_, of_workspace| !of_workspace.is_empty());
         }
         Ok(Outcome::Done)
+    }
+
+    fn check_team_change(&self, change: &TeamChange) -> Result<(), Refusal> {
+        let TeamChange { workspace, team: name, add, default_for, vm_sizes, .. } = change;
+        check_name("workspace", workspace)?;
+        check_name("team", name)?;
+
+        let unknown = add.iter().find(|user| *user != SERVER_USER && self.users.get(user).is_none());
+        if let Some(user) = unknown {
+            return Err(Refusal::UnknownUser(user.chars().take(300).collect()));
+        }
+        let outsider =
+            default_for.iter().find(|user| !add.contains(user) && !self.is_member(user, workspace, name));
+        if let Some(user) = outsider {
+            return Err(Refusal::NotInTeam { user: user.chars().take(300).collect(), team: name.clone() });
+        }
+
+        if let Some(sizes) = vm_sizes {
+            check_limit("the number of VM sizes", sizes.len() as u64, agreed::QUOTA_SCOPES)?;
+            sizes.iter().try_for_each(|size| check_name("VM size", size))?;
+        }
+        let others = self.list_teams(workspace).filter(|(known, _)| known != name).count();
+        check_limit("the number of teams", others as u64 + 1, agreed::TEAMS)
     }
 
     /// Removes a deleted user from all teams, so that a later user of the same name inherits no membership.

@@ -217,6 +217,7 @@ impl State {
                     None => TrialPhase::Ended(ending),
                 },
             };
+
             all.resize(position as usize, (TrialPhase::Absent, None));
             all.push((phase, Some(*id)));
         }
@@ -234,6 +235,7 @@ impl State {
                 broken.push(format!("{id} is wrongly listed among the open parents, or is missing there"));
             }
         }
+
         for (child, link) in self.trees.links.iter() {
             if self.runs.get(child).and(self.runs.get(link.parent)).is_none() {
                 broken.push(format!("{child} is a child of {}, but one of them is gone", link.parent));

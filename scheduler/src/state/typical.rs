@@ -33,8 +33,10 @@ impl Typical {
             let rarest = self.counts.iter().min_by_key(|(_, count)| **count).map(|(need, _)| *need);
             self.total -= rarest.and_then(|need| self.counts.remove(&need)).unwrap_or_default();
         }
+
         *self.counts.entry(*need).or_default() += u64::from(elements);
         self.total += u64::from(elements);
+
         if self.total > FULL {
             for count in self.counts.values_mut() {
                 *count = count.div_ceil(2);
@@ -42,6 +44,7 @@ impl Typical {
             self.total = self.counts.values().sum();
             self.fixed_at = self.fixed_at.min(self.total / 2);
         }
+
         if self.total < self.fixed_at.saturating_mul(2) {
             return false;
         }

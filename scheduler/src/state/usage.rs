@@ -168,15 +168,14 @@ impl State {
 
     /// Lists the source of each GPU that an attempt holds.
     fn list_gpu_sources(&self, attempt: &Attempt) -> Vec<GpuSource> {
+        let is_machine = self.machines.node(attempt.node).is_some();
         let find = |device| {
-            let is_machine = self.machines.node(attempt.node).is_some();
             let model = self.gpu_model(attempt.node).or_else(|| self.find_device_model(attempt.node, device));
-            Some(match model.filter(|_| is_machine) {
-                Some(model) => GpuSource::Model(model.into()),
-                None => GpuSource::VmSize(
-                    self.pool(self.node(attempt.node)?.pool)?.settings.size.name.as_str().into(),
-                ),
-            })
+            if is_machine && let Some(model) = model {
+                return Some(GpuSource::Model(model.into()));
+            }
+            let pool = self.pool(self.node(attempt.node)?.pool)?;
+            Some(GpuSource::VmSize(pool.settings.size.name.as_str().into()))
         };
         attempt.devices.iter().filter_map(find).collect()
     }
@@ -186,10 +185,12 @@ impl State {
         let Some(run) = self.run(attempt.slot.run) else { return Vec::new() };
         let counts_pools = self.has_reached(migration::USAGE_OF_POOLS);
         let team = if counts_pools { self.charged_team(attempt.slot.run) } else { run.team() };
+
         // Measure the duration in cluster time, because the wall clock may have jumped during the attempt.
         let ran = self.now.since(attempt.placed).0;
         let end = self.wall.0 / 1000;
         let mut from = end.saturating_sub(ran);
+
         let mut parts = Vec::new();
         loop {
             let (month, next) = Period::Month.around(WallMicros(from * 1000));
@@ -208,6 +209,7 @@ impl State {
                 gpu: time.saturating_mul(attempt.resources.gpu_milli.into()),
             };
             parts.push((key, used));
+
             if to == end {
                 return parts;
             }

@@ -137,8 +137,10 @@ impl Users {
     /// Returns the workspaces in which the user `name` loses its role if `manager` replaces the user's token. The
     /// manager sees the new token, so that token must not give access to a workspace that the manager does not own.
     pub fn roles_lost_with_token(&self, manager: &str, name: &str) -> Vec<String> {
-        let user = self.get(name).filter(|_| manager != name);
-        let workspaces = user.into_iter().flat_map(|user| user.roles.workspaces.keys());
+        if manager == name {
+            return Vec::new();
+        }
+        let workspaces = self.get(name).into_iter().flat_map(|user| user.roles.workspaces.keys());
         workspaces.filter(|workspace| self.check_owns(manager, Some(workspace)).is_err()).cloned().collect()
     }
 
@@ -173,18 +175,12 @@ impl Users {
     pub(crate) fn change(&mut self, change: &UserChange, wall: WallMicros) -> Result<(), Refusal> {
         match change {
             UserChange::Add { name, token, roles, requests_per_second, unix_user, lifetime } => {
-                let before = self.clone();
                 let user = User {
                     requests_per_second: *requests_per_second,
                     expires: expiry(wall, *lifetime),
                     ..User::new(*token, roles.clone(), wall)
                 };
-                let added = self.add(name, user);
-                let added = added.and_then(|()| match unix_user {
-                    Some(unix_user) => self.set_unix_user(name, unix_user),
-                    None => Ok(()),
-                });
-                added.inspect_err(|_| *self = before)
+                self.add_with_unix_user(name, user, unix_user.as_deref())
             }
             UserChange::SetRole { name, workspace, role } => {
                 self.check_local(name)?;
@@ -239,6 +235,19 @@ impl Users {
         }
     }
 
+    /// Adds a user and the mapping to `unix_user`, or neither.
+    fn add_with_unix_user(&mut self, name: &str, user: User, unix_user: Option<&str>) -> Result<(), Refusal> {
+        let before = self.clone();
+        let added = self.add(name, user).and_then(|()| match unix_user {
+            Some(unix_user) => self.set_unix_user(name, unix_user),
+            None => Ok(()),
+        });
+        if added.is_err() {
+            *self = before;
+        }
+        added
+    }
+
     fn add(&mut self, name: &str, user: User) -> Result<(), Refusal> {
         check_name("name of a user", name)?;
         user.roles.workspaces.keys().try_for_each(|workspace| check_name("workspace", workspace))?;
@@ -285,6 +294,7 @@ impl Users {
     fn keep_an_owner(&mut self, name: &str, change: impl FnOnce(&mut User)) -> Result<(), Refusal> {
         let before = self.by_name.clone();
         change(self.user_mut(name)?);
+
         // Until it is revoked, the server's token owns the cluster, so no user has to.
         if !self.revoked.is_empty() && !self.has_owner() {
             self.by_name = before;

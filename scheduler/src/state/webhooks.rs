@@ -25,6 +25,9 @@ use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+/// The number of an entry's latest events that are searched for the cause of a run's end.
+const SEARCHED_EVENTS: usize = 8;
+
 /// The message queues of all webhooks, one for each webhook asset.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct Webhooks {
@@ -177,38 +180,28 @@ impl State {
     /// searched for the reason for a failure.
     pub(super) fn notify_run_ended(&mut self, id: RunId, ending: Ending, events: &[Event]) {
         self.webhooks.notifications.runs.remove(&id);
+
         // Steps are not reported, because the end of their parent is.
         if (self.webhooks.is_empty() && !self.has_listeners()) || self.trees.step(id).is_some() {
             return;
         }
         let Some(run) = self.runs.get(id) else { return };
-        let reason = events.iter().rev().take(8).find_map(|event| match &event.what {
-            What::Ended { slot, ending: Ending::Failed, report, .. } if slot.run == id => {
-                Some(report.end.to_string())
-            }
-            What::Concluded { run, ending: Ending::Failed, why, .. } if *run == id => Some(why.clone()),
-            What::Abandoned { slot, reason } if slot.run == id => Some(reason.clone()),
-            _ => None,
-        });
+
         let reason = match (run.elements.count(), run.elements.counts().failed) {
-            (2.., failed @ 1..) => format!("{failed} of {} elements failed", run.elements.count()),
-            _ => reason.unwrap_or_default(),
+            (count @ 2.., failed @ 1..) => format!("{failed} of {count} elements failed"),
+            _ => find_failure_reason(id, events).unwrap_or_default(),
         };
+
         let kind = match ending {
             Ending::Completed => "run.completed",
             Ending::Failed => "run.failed",
             Ending::Canceled => "run.canceled",
         };
         self.notify_of_run(id, kind, &reason);
+
         if self.has_listeners() {
-            let detail = events.iter().rev().take(8).find_map(|event| match &event.what {
-                What::Ended { slot, report, .. } if slot.run == id && report.end == End::TimedOut => {
-                    Some("run.timed_out")
-                }
-                What::PrerequisiteNotMet { run, .. } if *run == id => Some("run.dependency_failed"),
-                _ => None,
-            });
-            self.send_run_event(id, &Vec::from_iter([kind].into_iter().chain(detail)), &reason);
+            let kinds = Vec::from_iter([kind].into_iter().chain(find_specific_kind(id, events)));
+            self.send_run_event(id, &kinds, &reason);
         }
     }
 
@@ -258,7 +251,9 @@ impl State {
         match command {
             WebhookCommand::Troubles { begun, ended } => {
                 Arc::make_mut(&mut self.webhooks.told).retain(|key, _| !ended.contains(key));
-                begun.iter().for_each(|(key, event)| self.report_trouble(key, event));
+                for (key, event) in begun {
+                    self.report_trouble(key, event);
+                }
             }
             WebhookCommand::Tried { webhook, done, delivered, failure } => {
                 if let Some(queue) = self.webhooks.queues.get_mut(webhook) {
@@ -270,4 +265,27 @@ impl State {
         }
         Ok(Outcome::Done)
     }
+}
+
+/// Returns the reason for the failure of the run `id`, if the latest `events` give one.
+fn find_failure_reason(id: RunId, events: &[Event]) -> Option<String> {
+    events.iter().rev().take(SEARCHED_EVENTS).find_map(|event| match &event.what {
+        What::Ended { slot, ending: Ending::Failed, report, .. } if slot.run == id => {
+            Some(report.end.to_string())
+        }
+        What::Concluded { run, ending: Ending::Failed, why, .. } if *run == id => Some(why.clone()),
+        What::Abandoned { slot, reason } if slot.run == id => Some(reason.clone()),
+        _ => None,
+    })
+}
+
+/// Returns a more specific name for the end of the run `id`, if the latest `events` show its cause.
+fn find_specific_kind(id: RunId, events: &[Event]) -> Option<&'static str> {
+    events.iter().rev().take(SEARCHED_EVENTS).find_map(|event| match &event.what {
+        What::Ended { slot, report, .. } if slot.run == id && report.end == End::TimedOut => {
+            Some("run.timed_out")
+        }
+        What::PrerequisiteNotMet { run, .. } if *run == id => Some("run.dependency_failed"),
+        _ => None,
+    })
 }

@@ -32,15 +32,18 @@ impl State {
         }
     }
 
+    /// Adds the attempt to the fair-share usage of its pool if `sign` is 1, and removes it if `sign` is -1.
     fn count_share(&mut self, attempt: &Attempt, sign: i64) -> Option<()> {
         let run = self.runs.get(attempt.slot.run)?;
         let pool = self.pools.get_mut(&self.nodes.get(&attempt.node)?.pool)?;
         let part = attempt.resources.dominant_part(pool.capacity());
+
         if sign > 0 {
             pool.add_team_use(run.team(), part, self.now);
         } else {
             pool.remove_team_use(run.team(), part, self.now);
         }
+
         if pool.settings.order == QueueOrder::People {
             let owner = self.settings.of(attempt.slot.run).and_then(|settings| settings.owner.as_deref());
             let user = principal::user_of(owner.unwrap_or(SERVER_USER));
@@ -55,14 +58,16 @@ impl State {
         let Some(pool) = self.pool(id).filter(|pool| pool.settings.order == QueueOrder::People) else {
             return sums;
         };
+
         for (_, attempt) in self.attempts() {
-            if let Some(run) =
-                self.run(attempt.slot.run).filter(|run| self.find_host_pool(attempt, run) == id)
+            if let Some(run) = self.run(attempt.slot.run)
+                && self.find_host_pool(attempt, run) == id
             {
                 let person = (run.team().into(), principal::user_of(self.owner(attempt.slot.run)).into());
                 *sums.entry(person).or_default() += attempt.resources.dominant_part(pool.capacity());
             }
         }
+
         sums.retain(|_, part| *part > 0);
         sums
     }
@@ -103,11 +108,13 @@ impl State {
         if self.run_quota.is_empty() {
             return;
         }
+
         // An `Order` update does not name the affected runs, so recount everything.
         if changes.iter().any(|change| matches!(change, IndexUpdate::Order(_))) {
             self.run_quota = self.recount_quota();
             return;
         }
+
         let find_run = |change: &IndexUpdate| -> Option<RunId> {
             match change {
                 IndexUpdate::Run(run) | IndexUpdate::Settings(run, _) | IndexUpdate::Moved(run, _) => {
@@ -135,20 +142,27 @@ impl State {
             agreed::QUOTA_SCOPES,
         )?;
         change.vm_sizes.iter().try_for_each(|size| check_name("VM size", size))?;
+
+        // Change a copy, so that a refusal leaves the quotas as they were.
         self.normalize_key(&mut change.key);
         let mut quota = self.run_quota.clone();
         quota.set(&change, self.moment());
         check_limit("the number of different quotas", quota.count_scopes() as u64, agreed::QUOTA_SCOPES)?;
+
         let before: Vec<(PoolId, bool)> =
             self.pools().map(|(id, _)| (id, self.tells_people_apart(id))).collect();
-        if let Some(workspace) =
-            change.key.scope.workspace.as_ref().filter(|_| change.key.to_machines_key().is_none())
+
+        if let Some(workspace) = &change.key.scope.workspace
+            && change.key.to_machines_key().is_none()
         {
             self.ensure_workspace(workspace);
         }
+
         let before_change = std::mem::replace(&mut self.run_quota, quota);
         self.carry_run_budgets(&before_change, &change.key.scope);
         self.run_quota = self.recount_quota();
+
+        // A pool that starts or ceases to tell people apart needs its queue rebuilt.
         for (id, was_split) in before {
             if was_split != self.tells_people_apart(id) {
                 context.touch(IndexUpdate::Order(id));
@@ -180,6 +194,7 @@ fn check_key(key: &RunQuotaKey) -> Result<(), Refusal> {
         QuotaHolder::Everyone | QuotaHolder::EachUser => {}
         _ => unreachable_variant(),
     }
+
     let scope = &key.scope;
     check_limit("the number of excepted classes", scope.except_classes.len() as u64, agreed::CLASSES)?;
     check_limit(
@@ -187,6 +202,7 @@ fn check_key(key: &RunQuotaKey) -> Result<(), Refusal> {
         scope.except_partitions.len() as u64,
         agreed::PARTITIONS,
     )?;
+
     for class in scope.class.iter().chain(&scope.except_classes) {
         check_name("class", class)?;
     }
@@ -196,12 +212,14 @@ fn check_key(key: &RunQuotaKey) -> Result<(), Refusal> {
     if let PoolSelector::Named(pool) = &key.scope.pools {
         check_name("pool name", pool)?;
     }
+
     if let QuotaUnit::GpusOfModel(model) = &key.scope.unit {
         check_limit("the length of a GPU model in bytes", model.len() as u64, agreed::LABEL_BYTES as u64)?;
         if model.trim().is_empty() || model.chars().any(char::is_control) {
             return Err(Refusal::BadName { what: "GPU model".into(), name: model.escape_debug().collect() });
         }
     }
+
     match &key.scope.workspace {
         Some(workspace) => check_name("workspace", workspace),
         None if key.to_machines_key().is_some() && key.holder == QuotaHolder::Everyone => Ok(()),
@@ -217,6 +235,7 @@ fn find_flaw(key: &RunQuotaKey, allowance: &Allowance) -> Option<&'static str> {
     let may_own = matches!(key.holder, QuotaHolder::Team(_)) && is_resource && key.scope.class.is_none();
     let has_weight =
         matches!(key.holder, QuotaHolder::Team(_) | QuotaHolder::User(_)) && key.scope.class.is_none();
+
     if amounts.into_iter().flatten().any(|amount| amount > agreed::VCPU / key.scope.unit.scale()) {
         Some("an amount is beyond what can be counted")
     } else if weight > agreed::WEIGHT {

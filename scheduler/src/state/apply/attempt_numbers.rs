@@ -21,7 +21,8 @@ pub(super) fn note_end(run: &mut Run, element: u32, ending: Ending, attempts: u3
 
 /// Records the attempts of the waiting elements that are about to be cancelled.
 pub(super) fn note_cancel(run: &mut Run, only: Option<u32>) {
-    let returned = run.elements.returned.range(only.map_or(0..=u32::MAX, |only| only..=only));
+    let selected = only.map_or(0..=u32::MAX, |only| only..=only);
+    let returned = run.elements.returned.range(selected);
     let attempts: Vec<_> = returned.map(|(element, tries)| (*element, tries.next_attempt() - 1)).collect();
     for (element, attempts) in attempts {
         note_end(run, element, Ending::Canceled, attempts);

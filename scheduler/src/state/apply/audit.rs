@@ -54,14 +54,16 @@ pub(super) fn note(
     outcome: &Outcome,
     context: &mut ApplyContext<'_>,
 ) {
-    if matches!(
+    let was_known = matches!(
         outcome,
         Outcome::Submitted { known: true, .. }
             | Outcome::Asset { known: true, .. }
             | Outcome::Environment { known: true, .. }
-    ) {
+    );
+    if was_known {
         return;
     }
+
     for Description { action, workspace, target } in described {
         let user = by.user.clone();
         let from = by.from.clone();
@@ -73,6 +75,7 @@ impl State {
     /// Returns the audit log entries for `command`, which must not have been applied yet.
     pub(super) fn describe(&self, command: &ClientCommand) -> Vec<Description> {
         let plain = summary(command);
+
         // Details are omitted until every controller writes them, so that all histories stay identical.
         if !self.has_reached(migration::AUDIT_DETAILS) {
             return vec![plain];
@@ -83,6 +86,7 @@ impl State {
         vec![self.add_details(command, plain)]
     }
 
+    /// Adds to `plain` the workspace that the command concerns and the values that it sets.
     fn add_details(&self, command: &ClientCommand, plain: Description) -> Description {
         match command {
             ClientCommand::EvictNode { node, .. }
@@ -162,8 +166,13 @@ impl State {
             UserChange::SetGroupRights { rights, .. } => self.describe_group_rights(name, rights, &plain),
             UserChange::Add { roles, unix_user, .. } => {
                 let in_scope = |scope: Option<&str>| {
+                    let role = match scope {
+                        Some(workspace) => roles.workspaces.get(workspace).copied(),
+                        None => roles.cluster,
+                    };
                     let mut here = Roles::default();
-                    here.set(scope, scope.map_or(roles.cluster, |name| roles.workspaces.get(name).copied()));
+                    here.set(scope, role);
+
                     let unix_user = unix_user.as_ref().map(|name| format!(", Unix user {name}"));
                     let target = format!("{name}: {here}{}", unix_user.unwrap_or_default());
                     Description { action: plain.action.clone(), workspace: scope.map(str::to_owned), target }
@@ -183,6 +192,7 @@ impl State {
                 scopes.map(|scope| plain.clone().within(scope)).collect()
             }
         };
+
         if described.is_empty() { vec![plain] } else { described }
     }
 
@@ -196,6 +206,7 @@ impl State {
     ) -> Vec<Description> {
         let previous = self.users.get(name).into_iter().flat_map(|user| user.roles.scopes());
         let scopes: BTreeSet<Option<&str>> = previous.chain(rights.roles.scopes()).collect();
+
         let in_scope = |scope: Option<&str>| {
             let teams = scope.and_then(|workspace| rights.teams.get(workspace));
             let teams = teams.map(|teams| format!(" teams={}", teams.join(","))).unwrap_or_default();
@@ -225,8 +236,11 @@ fn format_team_change(change: &TeamChange) -> String {
     let TeamChange { add, remove, is_closed, default_for, not_default_for, .. } = change;
     let mut text =
         format!("add=[{}], remove=[{}], closed={}", add.join(" "), remove.join(" "), or_none(*is_closed));
+
     for (key, users) in [("default_for", default_for), ("not_default_for", not_default_for)] {
-        text.extend((!users.is_empty()).then(|| format!(", {key}=[{}]", users.join(" "))));
+        if !users.is_empty() {
+            text.push_str(&format!(", {key}=[{}]", users.join(" ")));
+        }
     }
     text
 }
@@ -253,15 +267,19 @@ fn format_setting(setting: &RunSetting) -> String {
         RunSetting::KeepBytes(bytes) => format!("keep_files={bytes}"),
         RunSetting::Scratch(paths) => format!("scratch={:.255}", paths.join(",")),
         RunSetting::Resume { from, .. } => format!("checkpoint={from:?}").to_lowercase(),
+        RunSetting::TimeLimit(Millis(0)) => "timeout=none".to_owned(),
         RunSetting::TimeLimit(limit) => {
-            format!("timeout={}", or_none((limit.0 > 0).then(|| format!("{}s", limit.0 / 1000))))
+            format!("timeout={}s", limit.0 / 1000)
         }
     }
 }
 
+/// Describes a command by its action and its target, without the values that it sets.
 fn summary(command: &ClientCommand) -> Description {
     use ClientCommand as Cmd;
-    let (of, cluster) = (in_workspace, in_cluster);
+    let of = in_workspace;
+    let cluster = in_cluster;
+
     match command {
         Cmd::Submit(submit) | Cmd::BareSubmit(submit) => of("run.submit", &submit.workspace, &submit.name),
         Cmd::Cancel(which) => of("run.cancel", &which.workspace, &which.run),
@@ -395,9 +413,12 @@ impl State {
     ) -> Result<Outcome, Refusal> {
         let before = self.configuration.clone();
         let outcome = self.configure(command)?;
+
         if before.trusts_users() != self.trusts_users() {
             self.pools().for_each(|(id, _)| context.touch(IndexUpdate::Pool(id)));
         }
+
+        // A controller's first report of its file is no edit. After that, each changed value gets an entry.
         if let ConfigCommand::File { controller, .. } = command
             && before.file(*controller).is_some()
         {
@@ -405,8 +426,9 @@ impl State {
             let changed = |key: &String| {
                 let [old, new] = all.map(|values| values.get(key).map(|value| &value.json));
                 let set = ConfigCommand::Set { key: key.clone(), value: new.cloned() };
-                (old != new).then(|| describe_configuration(&set))
+                if old == new { None } else { Some(describe_configuration(&set)) }
             };
+
             let keys: BTreeSet<&String> = all.iter().flat_map(|values| values.keys()).collect();
             let by = Requester { user: SERVER_USER.into(), from: format!("the file of {controller}") };
             note(&by, keys.into_iter().filter_map(changed).collect(), &outcome, context);
@@ -450,6 +472,7 @@ fn describe_rental(command: &RentalCommand) -> Description {
 fn describe_asset(AssetCommand { key, change, .. }: &AssetCommand) -> Description {
     let target =
         change.version().map_or_else(|| key.name.clone(), |version| format!("{}:{version}", key.name));
+
     let (verb, values) = match change {
         AssetChange::Put { .. } | AssetChange::Append { .. } => ("apply", None),
         AssetChange::Create { .. } => ("create", None),
@@ -465,6 +488,7 @@ fn describe_asset(AssetCommand { key, change, .. }: &AssetCommand) -> Descriptio
         AssetChange::Rename { to } => ("rename", Some(to.clone())),
         AssetChange::Delete { .. } => ("delete", None),
     };
+
     let plain = Description {
         action: format!("{}.{verb}", key.kind),
         workspace: Some(key.workspace.clone()),
@@ -505,6 +529,7 @@ fn describe_user_change(change: &UserChange) -> Description {
         | UserChange::Remove { .. }
         | UserChange::RevokeServerToken { .. } => (None, String::new()),
     };
+
     let name = change.name();
     let target = if given.is_empty() { name.to_owned() } else { format!("{name}: {given}") };
     Description { action: user_action(change).to_owned(), workspace, target }

@@ -19,6 +19,7 @@ impl State {
         }
         let size = new.sealed.len() + new.secrets_key.len() + new.new_secrets_key.len();
         check_limit("the size of an authority in bytes", size as u64, agreed::AUTHORITY_BYTES as u64)?;
+
         self.secrets.set_key(&new.secrets_key)?;
         self.authority.begin(new, self.now, self.nodes.iter().map(|(node, _)| node));
         context.touch(IndexUpdate::Controllers);

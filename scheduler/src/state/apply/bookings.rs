@@ -27,6 +27,8 @@ impl State {
         let known = self.find_booking(workspace, name).cloned();
         let was_split: Vec<(PoolId, bool)> =
             self.pools().map(|(id, _)| (id, self.tells_people_apart(id))).collect();
+
+        // Decide what the booking becomes. `None` deletes it.
         let replacement = match (command, &known) {
             (BookingCommand::Put(booking), Some(known)) if known.booking == *booking => {
                 return Ok(Outcome::Done);
@@ -47,18 +49,25 @@ impl State {
                 return Err(Refusal::UnknownBooking(name.chars().take(300).collect()));
             }
         };
+
         if known.is_none() {
             self.make_space_for_booking()?;
         }
+
         for stored in known.iter().chain(&replacement) {
             context.touch(IndexUpdate::Pool(stored.pool));
         }
+
         self.bookings.remove(&|stored| stored.booking.workspace == workspace && stored.booking.name == name);
-        replacement.into_iter().for_each(|stored| self.bookings.insert(stored));
-        for (id, _) in
-            was_split.into_iter().filter(|(id, was_split)| *was_split != self.tells_people_apart(*id))
-        {
-            context.touch(IndexUpdate::Order(id));
+        if let Some(stored) = replacement {
+            self.bookings.insert(stored);
+        }
+
+        // A pool that starts or ceases to tell people apart needs its queue rebuilt.
+        for (id, was_split) in was_split {
+            if was_split != self.tells_people_apart(id) {
+                context.touch(IndexUpdate::Order(id));
+            }
         }
         Ok(Outcome::Done)
     }
@@ -73,6 +82,7 @@ impl State {
         let size = booking.definition.len() as u64;
         check_limit("the size of a booking in bytes", size, agreed::BODY_BYTES as u64)?;
         let pool = self.open_pool(&booking.workspace, &booking.pool)?;
+
         check_windows(booking)?;
         if booking.list_windows_from(self.wall).is_empty() {
             return Err(refuse(booking, "it lies in the past; give a time that is still to come"));
@@ -80,13 +90,18 @@ impl State {
         if booking.gpus_per_user.is_some_and(|max| max == 0 || booking.is_maintenance()) {
             return Err(refuse(booking, "`gpus_per_user` is at least 1, and needs a team or users"));
         }
+
         self.check_booking_holder(booking)?;
         self.check_booked_resources(booking, pool)?;
+
         // The holder's runs may already use the chosen GPUs, so an updated booking keeps those that are still suitable.
-        let gpus = known.filter(|known| known.pool == pool).map(|known| known.gpus.clone());
-        let gpus =
-            gpus.filter(|_| matches!(booking.resources, BookedResources::Gpus { .. })).unwrap_or_default();
+        let books_gpus = matches!(booking.resources, BookedResources::Gpus { .. });
+        let gpus = match known {
+            Some(known) if books_gpus && known.pool == pool => known.gpus.clone(),
+            _ => BTreeMap::new(),
+        };
         let stored = StoredBooking { booking: booking.clone(), pool, revision: self.applied, gpus };
+
         self.check_personal_booking(&stored)?;
         self.check_booking_conflicts(&stored)?;
         Ok(stored)
@@ -107,10 +122,12 @@ impl State {
         }
     }
 
+    /// Refuses a booking whose resources do not exist in `pool`, or cannot be kept for its holder.
     fn check_booked_resources(&self, booking: &Booking, pool: PoolId) -> Result<(), Refusal> {
         let is_in_pool = |node: &NodeId| self.node(*node).is_some_and(|node| node.pool == pool);
         let is_owned =
             self.machines.has_pool(pool) || self.pool(pool).is_some_and(|pool| pool.is_this_machine());
+
         let flaw = match &booking.resources {
             BookedResources::Machines(names) if names.is_empty() => Some("it names no machine".to_owned()),
             BookedResources::Machines(names) => names
@@ -126,9 +143,11 @@ impl State {
                 .iter()
                 .find(|node| !is_in_pool(node))
                 .map(|node| format!("pool {} has no node {node}", booking.pool)),
-            BookedResources::WholePool => (!is_owned).then(|| {
-                format!("pool {} gets VMs on demand; book a number of GPUs, or drain the pool", booking.pool)
-            }),
+            BookedResources::WholePool if is_owned => None,
+            BookedResources::WholePool => Some(format!(
+                "pool {} gets VMs on demand; book a number of GPUs, or drain the pool",
+                booking.pool
+            )),
             BookedResources::Gpus { count: 0, .. } => Some("it books no GPU".to_owned()),
             BookedResources::Gpus { .. } if booking.is_maintenance() => Some(
                 "a number of GPUs needs a team or users to hold it; maintenance names its machines"
@@ -140,6 +159,7 @@ impl State {
                 None
             }
         };
+
         flaw.map_or(Ok(()), |reason| Err(refuse(booking, &reason)))
     }
 

@@ -40,7 +40,10 @@ impl State {
     /// move, so it is accepted if a fallback may have them.
     pub(super) fn check_build_tools(&self, id: PoolId, submit: &Submit) -> Result<(), Refusal> {
         let needed = submit.settings.build_tools;
-        let Some(pool) = self.pools.get(&id).filter(|_| !needed.is_empty()) else { return Ok(()) };
+        if needed.is_empty() {
+            return Ok(());
+        }
+        let Some(pool) = self.pools.get(&id) else { return Ok(()) };
         let missing = self.find_tools_missing_in_pool(id, needed);
         if missing.is_empty() {
             return Ok(());
@@ -59,6 +62,7 @@ impl State {
                 "the VMs of pool {name} lack that; apply the pool with an `image` or a `setup` that has it"
             )
         };
+
         let reason = format!(
             "its environment needs {missing}, and {cause}, or ask for the machine's own packages with the environment `host`"
         );

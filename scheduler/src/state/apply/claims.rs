@@ -19,6 +19,7 @@ impl State {
         if !self.has_reached(migration::CLAIMS) || !nodes.iter().all(|(node, _)| is_usable(*node)) {
             return None;
         }
+
         let claim =
             PreemptionClaim { nodes: nodes.to_vec(), ..PreemptionClaim::new(pool, self.now, Vec::new()) };
         self.claims.insert(id, claim);

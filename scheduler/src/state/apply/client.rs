@@ -1,22 +1,22 @@
 //! Applies the commands of clients.
 
+mod pools;
+
 use super::stops::StopRequest;
 use super::{ApplyContext, IndexUpdate, State, attempt_numbers};
 use crate::access::Act;
 use crate::access::SERVER_USER;
-use crate::command::{AssetCommand, ClientCommand, Outcome, PoolSettings, QuotaKey, RunLimits, RunSelector};
+use crate::command::{AssetCommand, ClientCommand, Outcome, QuotaKey, RunLimits, RunSelector};
 use crate::event::{Ending, What};
-use crate::ids::{PoolId, RunId, Slot, WorkspaceId};
+use crate::ids::{RunId, Slot};
 use crate::message::{StopCause, ToWorker};
 use crate::mutants::{self, Mutant};
-use crate::refusal::{BrokenRule, Refusal};
-use crate::resources::VmSize;
+use crate::refusal::Refusal;
 use crate::run_quota::{RunQuotaChange, RunQuotaKey};
 use crate::state::elements::{ElementState, Tries};
 use crate::state::loans::LoanSource;
 use crate::state::migration;
-use crate::state::pools::{self, Pool};
-use crate::state::quota::{self, Account, Allowance};
+use crate::state::quota::{self, Allowance};
 use crate::state::runs::Run;
 use crate::time::WallMicros;
 use ClientCommand as Cmd;
@@ -114,6 +114,7 @@ impl State {
     ) -> CommandReply {
         check_name("workspace", workspace)?;
         check_name("name of a secret", name)?;
+
         let user = requester.unwrap_or(SERVER_USER);
         if is_personal {
             self.secrets.set_personal(user, workspace, name, key, value, self.wall)?;
@@ -126,6 +127,7 @@ impl State {
         if is_new && self.has_reached(migration::OWNERS) {
             self.secrets.set_owner(workspace, name, requester);
         }
+
         // Sharing a personal secret moves it, or the copy would hide every later value from its owner's runs.
         if self.secrets.get_personal(user, workspace, name).is_some_and(|own| own.value == value) {
             self.secrets.delete_personal(user, workspace, name)?;
@@ -153,15 +155,16 @@ impl State {
         if self.has_reached(migration::UNIQUE_ASSET_NUMBERS) {
             self.assets.check_next_number(command)?;
         }
+
         let outcome = if self.has_reached(migration::OWNERS) {
             self.assets.apply_as(user, command, revision, self.wall)?
         } else {
             self.assets.apply(command, revision, self.wall)?
         };
+
         self.ensure_workspace(&command.key.workspace);
-        if command.key.kind.properties().has_event_queue
-            && !matches!(outcome, Outcome::Asset { known: true, .. })
-        {
+        let was_known = matches!(outcome, Outcome::Asset { known: true, .. });
+        if command.key.kind.properties().has_event_queue && !was_known {
             self.update_webhook_queue(command);
         }
         Ok(outcome)
@@ -196,6 +199,7 @@ impl State {
         for run in [id].into_iter().chain(self.descendants(id)) {
             self.settings.change(run, |settings| settings.keep_until = until);
         }
+
         // A run that is no longer kept may already be due for removal.
         context.touch(IndexUpdate::Run(id));
         Ok(Outcome::Done)
@@ -215,16 +219,19 @@ impl State {
     ) -> CommandReply {
         quota::check(key, allowance.as_ref())?;
         let now = self.moment();
-        if let Some(of_runs) =
-            RunQuotaKey::from_machines_key(key).filter(|_| self.has_reached(migration::SHARED_POOLS))
+
+        if self.has_reached(migration::SHARED_POOLS)
+            && let Some(of_runs) = RunQuotaKey::from_machines_key(key)
         {
             self.set_run_quota(&RunQuotaChange::new(of_runs, allowance), context)?;
+
             // Earlier machine versions stored this allowance in the VM quota, where it had no effect, so remove it
             // there.
             self.quota.set(key, None, now);
         } else if allowance.is_some() || !mutants::is(Mutant::KeepLimit) {
             self.set_vm_allowance(key, allowance);
         }
+
         context.touch(IndexUpdate::Quota);
         context.event(What::QuotaSet { key: key.clone(), allowance });
         Ok(Outcome::Done)
@@ -237,6 +244,7 @@ impl State {
         context: &mut ApplyContext<'_>,
     ) -> CommandReply {
         check_name("workspace", name)?;
+
         let id = self.ensure_workspace(name);
         if let Some(workspace) = self.workspaces.get_mut(&id) {
             workspace.limits = limits;
@@ -250,16 +258,18 @@ impl State {
         let (id, run) = self
             .find_run(&which.workspace, &which.run)
             .ok_or_else(|| Refusal::UnknownRun(which.run.chars().take(300).collect()))?;
-        match which.element.filter(|element| *element >= run.elements.count()) {
-            Some(element) => {
-                Err(Refusal::UnknownElement { name: which.run.clone(), element, count: run.elements.count() })
-            }
-            None => Ok(id),
+        let count = run.elements.count();
+        if let Some(element) = which.element
+            && element >= count
+        {
+            return Err(Refusal::UnknownElement { name: which.run.clone(), element, count });
         }
+        Ok(id)
     }
 
     fn cancel(&mut self, which: &RunSelector, context: &mut ApplyContext<'_>) -> CommandReply {
         let id = self.select(which)?;
+
         let elements = self.cancel_elements(id, which.element, context);
         match elements {
             0 if self.runs.get(id).is_some_and(|run| run.cancel_requested && run.ended.is_none()) => {
@@ -274,11 +284,15 @@ impl State {
     fn kill(&mut self, which: &RunSelector, context: &mut ApplyContext<'_>) -> CommandReply {
         let id = self.select(which)?;
         let canceled = self.cancel_elements(id, which.element, context);
-        let only = which.element.filter(|_| self.run(id).is_some_and(|run| run.gang().is_none()));
+
+        // A gang can only be killed as a whole.
+        let has_separate_elements = self.run(id).is_some_and(|run| run.gang().is_none());
+        let only = if has_separate_elements { which.element } else { None };
         let below = if only.is_none() { self.descendants(id) } else { Vec::new() };
         let runs = [id].into_iter().chain(below).filter_map(|run| self.run(run));
         let placed = runs.flat_map(|run| run.elements.placed());
         let placed = Vec::from_iter(placed.filter(|(element, _)| only.is_none_or(|only| only == *element)));
+
         for &(_, fence) in &placed {
             if let Some(attempt) = self.attempts.get_mut(&fence).filter(|attempt| attempt.stopping.is_some())
             {
@@ -287,6 +301,7 @@ impl State {
                 self.expect_end(fence, self.now, context);
             }
         }
+
         match canceled.max(placed.len() as u64) {
             0 => Err(Refusal::AlreadyEnded(which.run.clone())),
             elements => Ok(Outcome::Touched { elements }),
@@ -305,29 +320,35 @@ impl State {
         let Some(run) = self.runs.get_mut(id) else {
             return 0;
         };
+
         // A gang can only be cancelled as a whole.
-        let only = only.filter(|_| run.gang().is_none());
-        let over = run.ended.is_some();
+        let only = if run.gang().is_some() { None } else { only };
+        let has_ended = run.ended.is_some();
+
         if keeps_numbering {
             attempt_numbers::note_cancel(run, only);
         }
         let ranges = run.elements.cancel_waiting(only);
-        if only.is_none() && !over {
+        if only.is_none() && !has_ended {
             run.cancel_requested = true;
         }
+
         let placed = run.elements.placed().filter(|(element, _)| only.is_none_or(|only| only == *element));
         let placed: Vec<_> = placed.map(|(_, fence)| fence).collect();
         let mut touched: u64 = ranges.iter().map(|(from, to)| u64::from(to - from)).sum();
+
         if touched > 0 || !placed.is_empty() {
             context.event(What::CancelRequested { run: id, element: only });
         }
         for (from, to) in ranges {
             context.event(What::Canceled { run: id, from, to });
         }
+
         touched += self.stop_attempts(&placed, &StopRequest::new(StopCause::Canceled), context);
         if only.is_none() {
             touched += self.cancel_children(id, context);
         }
+
         context.touch(IndexUpdate::Run(id));
         if !mutants::is(Mutant::CancelForgetsToEnd) {
             self.close_if_over(id, context);
@@ -353,30 +374,10 @@ impl State {
         context: &mut ApplyContext<'_>,
     ) -> Result<u64, Refusal> {
         let run = self.runs.get(id).ok_or_else(|| Refusal::UnknownRun(id.to_string()))?;
+        self.check_retry(id, run, element)?;
         let name = run.name.to_string();
         let nothing = || Refusal::NothingToRetry(name.clone());
-        self.check_pool_remains(run)?;
-        let after = run.terms.as_ref().map(|extras| extras.after.clone()).unwrap_or_default();
-        let unmet = self.first_unmet(&after).or_else(|| self.find_missed_milestone(id));
-        if let Some(unmet) = unmet.and_then(|run| self.runs.get(run)) {
-            let run = name.clone();
-            let after = unmet.name.to_string();
-            return Err(Refusal::PrerequisiteNotMet { run, after });
-        }
-        if run.ended.is_some() && self.trees.parent(id).is_none() {
-            self.check_open_runs(run.workspace)?;
-        }
-        if let Some(pool) =
-            self.pool(run.pool).filter(|_| !self.trees.parent(id).is_some_and(|up| self.has_steps(up)))
-        {
-            let counts = run.elements.counts();
-            let max = if element.is_some() || run.gang().is_some() { 1 } else { u32::MAX };
-            self.check_queued(
-                &name,
-                &self.find_subject(id, pool),
-                (counts.failed + counts.canceled).min(max),
-            )?;
-        }
+
         let keeps_numbering = self.has_reached(migration::PAST_ATTEMPTS);
         let run = self.runs.get_mut(id).ok_or_else(nothing)?;
         let was_over = run.ended.is_some();
@@ -394,12 +395,14 @@ impl State {
         if elements == 0 {
             return Err(nothing());
         }
+
         run.cancel_requested = false;
         run.elements.set_not_needed(false);
         run.waits_since = self.now;
         if was_over {
             self.reopen(id);
         }
+
         if !mutants::is(Mutant::IndexForgetsRetry) {
             context.touch(IndexUpdate::Run(id));
         }
@@ -409,154 +412,32 @@ impl State {
         Ok(elements)
     }
 
-    pub(super) fn apply_pool(
-        &mut self,
-        settings: &PoolSettings,
-        context: &mut ApplyContext<'_>,
-    ) -> CommandReply {
-        check_name("workspace", &settings.workspace)?;
-        check_name("pool name", &settings.name)?;
-        if let Some(team) = &settings.team {
-            check_name("team", team)?;
-        }
-        pools::check(settings)?;
-        let workspace = self.ensure_workspace(&settings.workspace);
-        let known = self.find_pool(workspace, &settings.name);
-        let mut settings = settings.clone();
-        // A pool that is addressed by its alias keeps its name.
-        if let Some((_, pool)) = known
-            && pool.has_alias(&settings.name)
-        {
-            settings.name.clone_from(&pool.settings.name);
-        }
-        let predicted = known.map(|(id, _)| id).filter(|id| self.predicts_run_times(*id));
-        let id = match known.map(|(id, _)| id) {
-            Some(id) => self.change_pool(id, &settings, context)?,
-            None => self.add_pool(workspace, settings.clone()),
-        };
-        if predicted.is_some() && !self.predicts_run_times(id) {
-            self.drop_predictions(id, context);
-        }
-        if let Some(pool) = self.pools.get_mut(&id) {
-            pool.missing_tools = Default::default();
-            pool.predates_upgrade = false;
-        }
-        self.count_machine_nodes(id, context);
-        context.touch(IndexUpdate::Pool(id));
-        self.record_pool(&settings, context);
-        Ok(Outcome::Done)
-    }
+    /// Refuses a retry that could never start, or that would exceed a limit on open or queued runs.
+    fn check_retry(&self, id: RunId, run: &Run, element: Option<u32>) -> Result<(), Refusal> {
+        self.check_pool_remains(run)?;
 
-    /// Emits the events that record a pool's settings, including its price, so that history can be replayed.
-    pub(super) fn record_pool(&self, settings: &PoolSettings, context: &mut ApplyContext<'_>) {
-        let workspace = settings.workspace.clone();
-        let pool = settings.name.clone();
-        context.event(What::PoolApplied { workspace, pool });
-        if self.has_reached(migration::JOB_SETTINGS) {
-            context.event(What::PoolSettings { settings: Box::new(settings.clone()) });
+        let after = run.terms.as_ref().map(|extras| extras.after.clone()).unwrap_or_default();
+        let unmet = self.first_unmet(&after).or_else(|| self.find_missed_milestone(id));
+        if let Some(unmet) = unmet.and_then(|run| self.runs.get(run)) {
+            return Err(Refusal::PrerequisiteNotMet {
+                run: run.name.to_string(),
+                after: unmet.name.to_string(),
+            });
         }
-    }
 
-    pub(super) fn add_pool(&mut self, workspace: WorkspaceId, settings: PoolSettings) -> PoolId {
-        self.next_pool += 1;
-        let id = PoolId(self.next_pool);
-        self.pools.insert(id, Pool::new(workspace, settings));
-        id
-    }
+        let parent = self.trees.parent(id);
+        if run.ended.is_some() && parent.is_none() {
+            self.check_open_runs(run.workspace)?;
+        }
 
-    fn change_pool(
-        &mut self,
-        id: PoolId,
-        settings: &PoolSettings,
-        context: &mut ApplyContext<'_>,
-    ) -> Result<PoolId, Refusal> {
-        let bad = |reason: &str| Err(Refusal::BadPool { pool: settings.name.clone(), reason: reason.into() });
-        let Some(pool) = self.pools.get_mut(&id) else {
-            return bad("it is gone");
-        };
-        if pool.deleting {
-            return Err(Refusal::PoolDeleting(settings.name.clone()));
+        let is_step = parent.is_some_and(|parent| self.has_steps(parent));
+        if !is_step && let Some(pool) = self.pool(run.pool) {
+            let counts = run.elements.counts();
+            let max = if element.is_some() || run.gang().is_some() { 1 } else { u32::MAX };
+            let retried = (counts.failed + counts.canceled).min(max);
+            self.check_queued(&run.name, &self.find_subject(id, pool), retried)?;
         }
-        let old = &pool.settings;
-        // Only the price of a VM size may change.
-        let size = VmSize { hourly_price_micros: settings.size.hourly_price_micros, ..old.size.clone() };
-        if (&size, old.tier, &old.region) != (&settings.size, settings.tier, &settings.region) {
-            return bad(BrokenRule::SizeChanged.text());
-        }
-        let before = pool.account();
-        let (order, preemption) = (pool.settings.order, pool.settings.policy.preemption);
-        pool.settings = settings.clone();
-        pool.retry_at = self.now;
-        let after = pool.account();
-        if before != after && !mutants::is(Mutant::KeepAccount) {
-            self.move_charges(id, &before, &after);
-            // The previous account has free quota again.
-            context.touch(IndexUpdate::Quota);
-        }
-        if before.team != after.team {
-            self.run_quota = self.recount_quota();
-        }
-        if order != settings.order {
-            self.recount_personal_use(id);
-        }
-        if (order, preemption) != (settings.order, settings.policy.preemption) {
-            context.touch(IndexUpdate::Order(id));
-        }
-        Ok(id)
-    }
-
-    fn set_origin(&mut self, workspace: &str, name: &str, origin: &str) -> CommandReply {
-        check_name("origin of a pool", origin)?;
-        let id = self.workspace(workspace).and_then(|workspace| Some(self.find_pool(workspace, name)?.0));
-        let pool = id.and_then(|id| self.pools.get_mut(&id));
-        pool.ok_or_else(|| Refusal::UnknownPool(name.to_owned()))?.origin = Some(origin.to_owned());
-        Ok(Outcome::Done)
-    }
-
-    /// Charges the nodes of a pool to another account.
-    fn move_charges(&mut self, pool: PoolId, from: &Account, to: &Account) {
-        let now = self.moment();
-        let Some(found) = self.pools.get(&pool) else { return };
-        for (_, node) in self.nodes.iter().filter(|(_, node)| node.pool == pool) {
-            let vcpu = u64::from(node.capacity(found).vcpu);
-            self.quota.refund(from, node.stage(), vcpu, now);
-            self.quota.charge(to, node.stage(), vcpu, now);
-        }
-    }
-
-    fn delete_pool(
-        &mut self,
-        workspace: &str,
-        name: &str,
-        force: bool,
-        context: &mut ApplyContext<'_>,
-    ) -> CommandReply {
-        let unknown = || Refusal::UnknownPool(name.to_owned());
-        let id = self
-            .workspace(workspace)
-            .and_then(|workspace| Some(self.find_pool(workspace, name)?.0))
-            .ok_or_else(unknown)?;
-        let pool = self.pools.get_mut(&id).ok_or_else(unknown)?;
-        if pool.deleting {
-            // The pool is already being deleted, and is waiting for its last run to end.
-            return Ok(Outcome::Done);
-        }
-        if pool.open_runs > 0 && !force {
-            return Err(Refusal::PoolInUse { pool: name.to_owned(), runs: pool.open_runs });
-        }
-        pool.deleting = true;
-        let open: Vec<RunId> = self
-            .runs
-            .iter()
-            .filter(|(_, run)| run.pool == id && run.ended.is_none())
-            .map(|(run, _)| run)
-            .collect();
-        for run in open {
-            self.cancel_elements(run, None, context);
-        }
-        context.touch(IndexUpdate::Pool(id));
-        self.drop_pool_if_empty(id, context);
-        Ok(Outcome::Done)
+        Ok(())
     }
 
     /// Returns the state of the element `slot`, or `None` if it does not exist.

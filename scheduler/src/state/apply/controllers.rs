@@ -15,19 +15,17 @@ impl State {
         replaces: Option<ControllerId>,
         context: &mut ApplyContext<'_>,
     ) -> Result<Outcome, Refusal> {
-        let stays = |(id, controller): &(ControllerId, &Controller)| {
-            controller.wish == DesiredRole::Voter && Some(*id) != replaces
-        };
-        if let Some(old) = replaces
-            && !voter
-            && !self.controllers.iter().any(|other| stays(&other))
-        {
-            return Err(Refusal::LastVoter(old));
-        }
         if let Some(old) = replaces {
+            let is_other_voter = |(id, controller): (ControllerId, &Controller)| {
+                controller.wish == DesiredRole::Voter && id != old
+            };
+            if !voter && !self.controllers.iter().any(is_other_voter) {
+                return Err(Refusal::LastVoter(old));
+            }
             let known = self.controllers.get_mut(&old).ok_or(Refusal::UnknownController(old))?;
             known.wish = DesiredRole::Leaving;
         }
+
         self.next_controller += 1;
         let id = ControllerId(self.next_controller);
         let wish = if voter { DesiredRole::Voter } else { DesiredRole::Learner };
@@ -47,6 +45,7 @@ impl State {
         if votes(known) && voters == 1 {
             return Err(Refusal::LastVoter(id));
         }
+
         known.wish = DesiredRole::Leaving;
         context.touch(IndexUpdate::Controllers);
         Ok(Outcome::Done)
@@ -77,26 +76,30 @@ impl State {
     /// Raises the machine version if every controller supports it. Never lowers it.
     pub(in crate::state) fn raise_version(&mut self, to: u32) -> bool {
         let fits = to > self.version && self.controllers.iter().all(|(_, known)| known.card.supports >= to);
-        if fits {
-            if !self.has_reached(migration::LAST_ENDS) {
-                self.begin_last_ends();
-            }
-            let had_lapses = self.has_reached(migration::ENDING_RIGHTS);
-            let had_variants = self.has_reached(migration::GPU_VARIANTS);
-            let had_defaults = self.has_reached(migration::CHANGED_DEFAULTS);
-            self.version = to;
-            if !had_defaults && self.has_reached(migration::CHANGED_DEFAULTS) {
-                self.mark_upgrade();
-            }
-            if !had_lapses && self.has_reached(migration::ENDING_RIGHTS) {
-                self.users.count_all_from(self.wall);
-            }
-            if !had_variants && self.has_reached(migration::GPU_VARIANTS) && !self.run_quota.is_empty() {
-                // Running attempts will be refunded under the new rule for GPU models, so charge them under it too.
-                self.run_quota = self.recount_quota();
-            }
+        if !fits {
+            return false;
         }
-        fits
+
+        if !self.has_reached(migration::LAST_ENDS) {
+            self.begin_last_ends();
+        }
+        let had_lapses = self.has_reached(migration::ENDING_RIGHTS);
+        let had_variants = self.has_reached(migration::GPU_VARIANTS);
+        let had_defaults = self.has_reached(migration::CHANGED_DEFAULTS);
+        self.version = to;
+
+        // Convert the state for each rule that has just come into force.
+        if !had_defaults && self.has_reached(migration::CHANGED_DEFAULTS) {
+            self.mark_upgrade();
+        }
+        if !had_lapses && self.has_reached(migration::ENDING_RIGHTS) {
+            self.users.count_all_from(self.wall);
+        }
+        if !had_variants && self.has_reached(migration::GPU_VARIANTS) && !self.run_quota.is_empty() {
+            // Running attempts will be refunded under the new rule for GPU models, so charge them under it too.
+            self.run_quota = self.recount_quota();
+        }
+        true
     }
 
     fn mark_upgrade(&mut self) {

@@ -55,11 +55,13 @@ impl State {
     ) -> CommandReply {
         let is_own_machine = self.is_own_machine(id);
         let node = self.nodes.get(&id).ok_or(Refusal::UnknownNode(id))?;
+
         if node.is_ready() || node.is_cordoned() {
             self.cordon(id, false, &shortened(reason), context);
         } else if !is_own_machine {
             return Err(Refusal::UnknownNode(id));
         }
+
         if let Some(machine) = self.machines.node_mut(id) {
             machine.drained = Some(shortened(reason));
         }
@@ -74,6 +76,7 @@ impl State {
         context: &mut ApplyContext<'_>,
     ) -> CommandReply {
         let outcome = self.drain_node_for_client(id, reason, context)?;
+
         // A lost machine is not cordoned and has no runs, so it needs no deadline.
         if let Some(node) = self.nodes.get_mut(&id).filter(|node| node.is_cordoned()) {
             node.drain_deadline = Some(WallMicros(self.wall.0.saturating_add(time.0.saturating_mul(1000))));
@@ -97,12 +100,14 @@ impl State {
         if self.machines.node(id).is_some_and(|machine| machine.is_revoked) {
             return Err(Refusal::UnknownNode(id));
         }
+
         match &node.phase {
             NodePhase::Ready => {}
             NodePhase::Unusable { .. } if self.is_own_machine(id) => {}
             NodePhase::Cordoned { .. } => {
-                let pool = self.pools.get(&node.pool).filter(|_| self.pool_drain(node.pool).is_some());
-                if let Some(pool) = pool {
+                if let Some(pool) = self.pools.get(&node.pool)
+                    && self.pool_drain(node.pool).is_some()
+                {
                     return Err(Refusal::PoolDrained { node: id, pool: pool.settings.name.clone() });
                 }
                 self.failing.remove(&id);
@@ -114,6 +119,7 @@ impl State {
             | NodePhase::Unusable { .. }
             | NodePhase::Leaving => return Err(Refusal::UnknownNode(id)),
         }
+
         if let Some(machine) = self.machines.node_mut(id) {
             machine.drained = None;
         }

@@ -9,9 +9,10 @@ use crate::time::WallMicros;
 impl State {
     /// Keeps a run that was just submitted out of the queue until `begin`, unless that has passed.
     pub(super) fn defer_run(&mut self, id: RunId, begin: WallMicros) {
-        if let Some(run) =
-            self.runs.get_mut(id).filter(|_| begin > self.wall && !mutants::is(Mutant::BeginEarly))
-        {
+        if begin <= self.wall || mutants::is(Mutant::BeginEarly) {
+            return;
+        }
+        if let Some(run) = self.runs.get_mut(id) {
             run.terms.get_or_insert_default().begin = Some(begin);
             self.deferred.insert((begin, id), ());
         }
@@ -23,11 +24,9 @@ impl State {
         let before = self.deferred.len();
         for &id in runs {
             let Some(run) = self.runs.get_mut(id) else { continue };
-            let Some(begin) =
-                run.terms.as_mut().and_then(|extras| extras.begin.take_if(|begin| *begin <= self.wall))
-            else {
-                continue;
-            };
+            let Some(extras) = run.terms.as_mut() else { continue };
+            let Some(begin) = extras.begin.take_if(|begin| *begin <= self.wall) else { continue };
+
             run.queued = self.now;
             run.waits_since = self.now;
             self.deferred.remove(&(begin, id));

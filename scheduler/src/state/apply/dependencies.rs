@@ -35,17 +35,19 @@ impl State {
     ) -> Result<(), Refusal> {
         let limit = agreed::PREREQUISITES as u64;
         check_limit(BrokenRule::TooManyPrerequisites.text(), milestones.len() as u64, limit)?;
+
         for AfterMilestone { run, milestone, .. } in milestones {
             let unknown = || Refusal::UnknownRun(run.chars().take(300).collect());
-            let (_, first) = self.runs.find(workspace, run).ok_or_else(unknown)?;
+            let (_, prerequisite) = self.runs.find(workspace, run).ok_or_else(unknown)?;
+
             if let Milestone::ElementEnded { element, .. } = *milestone
-                && element >= first.submitted_count()
+                && element >= prerequisite.submitted_count()
             {
-                let last = first.submitted_count().saturating_sub(1);
+                let last = prerequisite.submitted_count().saturating_sub(1);
                 let reason = format!("it waits for element {element} of {run}, whose last element is {last}");
                 return Err(Refusal::BadRun { run: name.to_owned(), reason });
             }
-            if judge_milestone(first, *milestone) == Some(false) {
+            if judge_milestone(prerequisite, *milestone) == Some(false) {
                 return Err(Refusal::PrerequisiteNotMet { run: name.to_owned(), after: run.clone() });
             }
         }
@@ -59,8 +61,12 @@ impl State {
     ) -> impl Iterator<Item = (RunId, &AfterMilestone, Option<bool>)> {
         self.settings(id).into_iter().flat_map(|settings| &settings.milestones).filter_map(move |after| {
             let (first, run) = self.runs.find(self.runs.get(id)?.workspace, &after.run)?;
+
             // Ignore a newer run that has reused the name of a deleted prerequisite.
-            (first < id).then(|| (first, after, judge_milestone(run, after.milestone)))
+            if first >= id {
+                return None;
+            }
+            Some((first, after, judge_milestone(run, after.milestone)))
         })
     }
 
@@ -82,6 +88,7 @@ impl State {
         if self.dependents.is_empty() {
             return;
         }
+
         let changed = context.changes.events[first_event..].iter().filter_map(|event| match event.what {
             What::Started { slot, .. } | What::Ended { slot, .. } | What::Abandoned { slot, .. } => {
                 Some(slot.run)
@@ -89,21 +96,30 @@ impl State {
             What::Canceled { run, .. } => Some(run),
             _ => None,
         });
-        for first in changed.collect::<BTreeSet<_>>() {
-            let is_decided = |id: &RunId| {
-                let verdicts = || self.list_milestones(*id).filter(|(run, ..)| *run == first);
-                verdicts().any(|(.., verdict)| verdict == Some(false))
-                    || (verdicts().next().is_some()
-                        && verdicts().all(|(.., verdict)| verdict.is_some())
-                        && self.required_ends(*id, first).next().is_none())
-            };
-            let waiting = self.dependents.range((first, RunId(0))..=(first, RunId(u64::MAX)));
-            let decided: Vec<RunId> = waiting.map(|((_, run), ())| run).filter(is_decided).collect();
+
+        for prerequisite in changed.collect::<BTreeSet<_>>() {
+            let waiting = self.dependents.range((prerequisite, RunId(0))..=(prerequisite, RunId(u64::MAX)));
+            let waiting = waiting.map(|((_, run), ())| run);
+            let decided: Vec<RunId> =
+                waiting.filter(|run| self.is_decided_by_milestones(*run, prerequisite)).collect();
             for dependent in decided {
-                self.dependents.remove(&(first, dependent));
-                self.settle_dependent(dependent, first, context);
+                self.dependents.remove(&(prerequisite, dependent));
+                self.settle_dependent(dependent, prerequisite, context);
             }
         }
+    }
+
+    /// Returns whether `dependent` need not wait for `prerequisite` any longer, because that has missed a milestone, or
+    /// has reached all of them and its end does not matter.
+    fn is_decided_by_milestones(&self, dependent: RunId, prerequisite: RunId) -> bool {
+        let verdicts = || self.list_milestones(dependent).filter(|(run, ..)| *run == prerequisite);
+        if verdicts().any(|(.., verdict)| verdict == Some(false)) {
+            return true;
+        }
+
+        let has_reached_all =
+            verdicts().next().is_some() && verdicts().all(|(.., verdict)| verdict.is_some());
+        has_reached_all && self.required_ends(dependent, prerequisite).next().is_none()
     }
 
     /// Looks up the runs that a submission depends on.
@@ -135,10 +151,12 @@ impl State {
         let Some(run) = self.runs.get(id) else { return };
         let after = run.terms.as_ref().map(|extras| extras.after.clone()).unwrap_or_default();
         let open = |run: &RunId| self.runs.get(*run).is_some_and(|run| run.ended.is_none());
+
         // A run that is named twice with different conditions is waited for once.
         let awaited = self.list_milestones(id).filter(|(.., verdict)| verdict.is_none()).map(|(run, ..)| run);
         let open: BTreeSet<RunId> =
             after.into_iter().map(|(run, _)| run).chain(awaited).filter(open).collect();
+
         for prerequisite in &open {
             self.dependents.insert((*prerequisite, id), ());
         }
@@ -164,6 +182,7 @@ impl State {
             if self.runs.get(ended).is_none_or(|run| !run.elements.is_over()) {
                 continue;
             }
+
             let waiting = self.dependents.range((ended, RunId(0))..=(ended, RunId(u64::MAX)));
             let waiting: Vec<RunId> = waiting.map(|((_, run), ())| run).collect();
             for dependent in waiting {
@@ -180,16 +199,17 @@ impl State {
         after.iter().filter(move |(run, _)| *run == ended).map(|(_, on)| *on)
     }
 
+    /// Ends the wait of the run `id` for the prerequisite `ended`, and cancels the run if its conditions are not met.
     fn settle_dependent(&mut self, id: RunId, ended: RunId, context: &mut ApplyContext<'_>) {
-        let Some(first) = self.runs.get(ended) else { return };
-        let met = self.required_ends(id, ended).all(|on| first.meets(on) == Some(true))
+        let Some(prerequisite) = self.runs.get(ended) else { return };
+        let met = self.required_ends(id, ended).all(|on| prerequisite.meets(on) == Some(true))
             && self.list_milestones(id).all(|(run, _, verdict)| run != ended || verdict == Some(true));
+
         // The run is not needed if it handles a failure that did not occur, or depends on a run that was not needed.
-        let not_needed = first.is_not_needed()
-            || self
-                .required_ends(id, ended)
-                .any(|on| on == DependsOn::Failed && first.meets(on) == Some(false));
-        let not_needed = not_needed && self.has_reached(migration::JOB_SETTINGS);
+        let lacks_failure = |on: DependsOn| on == DependsOn::Failed && prerequisite.meets(on) == Some(false);
+        let not_needed = self.has_reached(migration::JOB_SETTINGS)
+            && (prerequisite.is_not_needed() || self.required_ends(id, ended).any(lacks_failure));
+
         let Some(run) = self.runs.get_mut(id) else { return };
         run.pending = run.pending.saturating_sub(1);
         if met || mutants::is(Mutant::StartInVain) {

@@ -7,7 +7,6 @@ use super::{ApplyContext, IndexUpdate, State};
 use crate::command::Outcome;
 use crate::ids::{Fence, PoolId, RunId};
 use crate::message::{End, StopCause};
-
 use crate::state::migration;
 use crate::state::runs::{Attempt, RunExtras, find_service_level};
 use crate::time::Millis;
@@ -25,6 +24,7 @@ impl State {
         let runs =
             || victims.iter().filter_map(find_running).filter_map(|attempt| self.run(attempt.slot.run));
         let pool = runs().next()?.pool;
+
         let is_valid = match by {
             // A client may have deleted the booking since this was planned.
             None => self.list_pool_bookings(pool).next().is_some(),
@@ -36,6 +36,7 @@ impl State {
         if !is_valid || !self.has_reached(migration::BOOKINGS) {
             return None;
         }
+
         let running: Vec<Fence> = victims.iter().copied().filter(|fence| self.is_running(*fence)).collect();
         self.stop_attempts(&running, &StopRequest { by, ..StopRequest::new(cause) }, context);
         if cause == StopCause::Relocated {
@@ -53,6 +54,7 @@ impl State {
             self.change_extras(id, &|extras| extras.has_resumed = true, context);
             context.touch(IndexUpdate::Run(id));
         }
+
         for fence in self.gang_members(fence).map(|(member, _)| member).collect::<Vec<_>>() {
             if let Some(tries) = self.attempts.get_mut(&fence).map(|attempt| &mut attempt.tries) {
                 tries.earlier = tries.earlier.saturating_add(std::mem::take(&mut tries.yielded).into());
@@ -70,7 +72,8 @@ impl State {
     ) {
         let Some(run) = self.runs.get_mut(id) else { return };
 
-        let (before, ranking) = (run.demand(), run.find_ranking_time());
+        let before = run.demand();
+        let ranking = run.find_ranking_time();
         change(run.terms.get_or_insert_default());
         if run.demand() != before || run.find_ranking_time() != ranking {
             context.touch(IndexUpdate::Settings(id, before));
@@ -79,12 +82,18 @@ impl State {
 
     /// Records that a run has stored a checkpoint, so that it may now cross a booking, yield or move.
     pub(super) fn on_checkpoint_stored(&mut self, id: RunId, context: &mut ApplyContext<'_>) {
-        let Some(run) = self.run(id).filter(|_| self.has_reached(migration::BOOKINGS)) else { return };
+        if !self.has_reached(migration::BOOKINGS) {
+            return;
+        }
+        let Some(run) = self.run(id) else { return };
+
         let options = self.pool_options.get(&run.pool);
         let may_yield = options.is_some_and(|options| options.yield_after.is_some() || options.defragments);
         if may_yield || self.is_known_to_resume(id) {
             context.touch(IndexUpdate::Pool(run.pool));
         }
+
+        // Unless the job says otherwise, a run that can be interrupted and has a checkpoint may cross bookings.
         let choice = self.settings(id).and_then(|settings| settings.crosses_bookings);
         if choice.is_none() && !self.starts_once(id) && !run.is_protected() && !run.may_cross_bookings() {
             self.change_extras(id, &|extras| extras.may_cross_bookings = true, context);
@@ -93,25 +102,34 @@ impl State {
 
     /// Counts the time of an attempt that has ended, for the order of yields and for predictions.
     pub(super) fn count_service(&mut self, attempt: &Attempt, end: &End, context: &mut ApplyContext<'_>) {
-        let (id, now) = (attempt.slot.run, self.now);
-        let Some(run) = self.run(id).filter(|run| run.gang().is_none() || attempt.slot.element == 0) else {
-            return;
-        };
-        let find_share = |pool| self.pool_options.get(&pool)?.yield_after;
-        let home = if self.has_reached(migration::LASTING_GUEST_RECORDS) { self.home_pool(id) } else { None };
-        let share = find_share(run.pool).or_else(|| find_share(home?));
-        if share.is_none() && !self.learns_run_times(run.pool) {
+        let id = attempt.slot.run;
+        let now = self.now;
+        let Some(run) = self.run(id) else { return };
+
+        // A gang's time counts once, with its first member.
+        if run.gang().is_some() && attempt.slot.element != 0 {
             return;
         }
-        let (ran, before) = (now.since(attempt.placed), run.service());
+
+        let find_time_slice = |pool| self.pool_options.get(&pool)?.yield_after;
+        let home = if self.has_reached(migration::LASTING_GUEST_RECORDS) { self.home_pool(id) } else { None };
+        let time_slice = find_time_slice(run.pool).or_else(|| find_time_slice(home?));
+        if time_slice.is_none() && !self.learns_run_times(run.pool) {
+            return;
+        }
+
+        // An attempt that ended by itself shows how long the whole run takes.
+        let ran = now.since(attempt.placed);
+        let before = run.service();
         if attempt.stopping.is_none() && matches!(end, End::Succeeded | End::Exited { .. } | End::TimedOut) {
             return self.learn_run_time(id, before.served.after(ran));
         }
+
         // The elements of an array are interrupted individually, so the run records their mean service time.
         let served = before.served.after(Millis(ran.0 / u64::from(run.elements.count() / run.members())));
         let change = |extras: &mut RunExtras| {
             extras.service.served = served;
-            extras.service.level = share.map_or(0, |share| find_service_level(served, share));
+            extras.service.level = time_slice.map_or(0, |slice| find_service_level(served, slice));
             if attempt.stopping == Some(StopCause::Yielded) {
                 extras.service.yielded_at.get_or_insert(now);
             }
@@ -123,7 +141,9 @@ impl State {
     /// Ranks the runs of a pool again, because `short_first` has changed. Ended runs are included, since they can be retried.
     pub(super) fn rank_runs_again(&mut self, pool: PoolId, context: &mut ApplyContext<'_>) {
         let runs = Vec::from_iter(self.runs.iter().filter(|(_, run)| run.pool == pool).map(|(id, _)| id));
-        runs.into_iter().for_each(|id| self.set_ranking_time(id));
+        for id in runs {
+            self.set_ranking_time(id);
+        }
         context.touch(IndexUpdate::Order(pool));
     }
 
@@ -135,6 +155,7 @@ impl State {
             .iter()
             .filter(|(_, run)| run.pool == pool && run.terms.as_deref().is_some_and(is_predicted));
         let runs: Vec<RunId> = runs.map(|(id, _)| id).collect();
+
         for id in &runs {
             if let Some(extras) = self.runs.get_mut(*id).and_then(|run| run.terms.as_mut()) {
                 extras.predicted_time = None;

@@ -27,8 +27,10 @@ impl State {
         if had_notice && notice.0 > 0 {
             return;
         }
+
+        // An eviction counts once, although the provider reports both its notice and its end.
         let is_new = !had_notice || !self.has_reached(migration::EVICTIONS_ONCE);
-        if let Some(pool) = self.pools.get_mut(&node.pool).filter(|_| is_new) {
+        if is_new && let Some(pool) = self.pools.get_mut(&node.pool) {
             pool.evictions += 1;
             if let Some(offer) = pool.offer.as_ref().and_then(|held| self.offers.get_mut(&held.id)) {
                 offer.evictions.add_eviction(self.now);
@@ -37,17 +39,16 @@ impl State {
         if let Some(pool) = self.rentals.pools.get_mut(&node.pool) {
             pool.evicted.insert(node.domain.to_string(), self.now);
         }
+
         context.send(id, ToWorker::Evicted { notice });
         self.record_node(id, NodeChange::Evicted { notice_ms: notice.0 }, context);
         self.drain_node(id, Draining::Evicted, context);
-        let request = StopRequest::new(StopCause::Evicted)
-            .with_reason(format!("stopped because node {id} was evicted"));
-        self.stop_attempts(
-            &self.fences_on(id),
-            &StopRequest { is_node_gone: notice.0 == 0, ..request },
-            context,
-        );
-        if notice.0 == 0 {
+
+        let is_node_gone = notice.0 == 0;
+        let reason = format!("stopped because node {id} was evicted");
+        let request = StopRequest::new(StopCause::Evicted).with_reason(reason);
+        self.stop_attempts(&self.fences_on(id), &StopRequest { is_node_gone, ..request }, context);
+        if is_node_gone {
             self.lose_attempts(id, requeue_reason::EVICTED_AT_ONCE, context);
         }
     }
@@ -70,10 +71,10 @@ impl State {
         if self.is_own_machine(id) {
             return Err(Refusal::NotEvictable(id));
         }
-        match self.nodes.get(&id).filter(|node| node.is_ready()) {
-            Some(_) => self.on_node_evicted(id, notice, context),
-            None => return Err(Refusal::UnknownNode(id)),
+        if !self.nodes.get(&id).is_some_and(|node| node.is_ready()) {
+            return Err(Refusal::UnknownNode(id));
         }
+        self.on_node_evicted(id, notice, context);
         Ok(Outcome::Done)
     }
 
@@ -92,12 +93,14 @@ impl State {
         if node.attempts.iter().any(protected) {
             return None;
         }
+
         let for_pool = self.pools.get(&to)?.settings.name.clone();
         let reason = if self.pools.get(&to)?.workspace == self.pools.get(&node.pool)?.workspace {
             format!("stopped because pool {for_pool} reclaimed the quota of node {id}")
         } else {
             format!("stopped because another workspace reclaimed the quota of node {id}")
         };
+
         if let Some(pool) = self.pools.get_mut(&node.pool) {
             pool.preempted = self.now;
         }
@@ -152,6 +155,7 @@ impl State {
         if victims.is_empty() || !victims.iter().all(may_go) {
             return None;
         }
+
         self.pools.get_mut(&pool)?.preempted = self.now;
         let request = StopRequest { by: Some(by), ..StopRequest::new(StopCause::Preempted) };
         self.stop_attempts(victims, &request, context);
@@ -166,6 +170,7 @@ impl State {
         attempt.stated_until = None;
         let id = attempt.node;
         self.update_node_end(id, before);
+
         // If the attempt is overdue, its new expected end is later than the old one.
         if let Some(node) = self.nodes.get_mut(&id) {
             node.clears = node.clears.max(by);
@@ -179,6 +184,7 @@ impl State {
     pub(super) fn update_node_end(&mut self, id: NodeId, before: Millis) {
         let Some(node) = self.nodes.get(&id).filter(|node| node.clears <= before) else { return };
         let until = |fence: &Fence| self.attempts.get(fence).map(|attempt| attempt.until);
+
         let mut clears = Millis::default();
         for until in node.attempts.iter().filter_map(until) {
             clears = clears.max(until);
@@ -186,6 +192,7 @@ impl State {
                 break;
             }
         }
+
         if let Some(node) = self.nodes.get_mut(&id) {
             node.clears = clears;
         }
@@ -212,16 +219,21 @@ impl State {
         let keeps_stored_time = self.has_reached(migration::STORED_SAVE_TIMES);
         let keeps_interval = self.has_reached(migration::OFFERS);
         let Some(attempt) = self.attempts.get_mut(&fence) else { return };
-        let previous @ Attempt { slot, node, .. } = attempt.clone();
+        let previous = attempt.clone();
+        let Attempt { slot, node, .. } = previous;
         let Some(run) = self.runs.get_mut(slot.run) else { return };
         let extras = run.terms.get_or_insert_default();
+
         // An agent may repeat a known checkpoint. Agents of earlier releases also report the checkpoint that they resume
         // from.
         let known = extras.checkpoints.get(&slot.element).copied();
         let is_new = known.is_none_or(|kept| kept.content != content);
-        let saved = attempt.captured.take_if(|_| is_new).unwrap_or(now);
-        let counts = extras.deadline.is_some() && !mutants::is(Mutant::LoseWork);
-        if is_save && is_new && slot.element == 0 && counts {
+        let captured = if is_new { attempt.captured.take() } else { None };
+        let saved = captured.unwrap_or(now);
+
+        // Count the work since the previous save as progress.
+        let counts_work = extras.deadline.is_some() && !mutants::is(Mutant::LoseWork);
+        if is_save && is_new && slot.element == 0 && counts_work {
             extras.worked = extras.worked.after(saved.since(attempt.saved));
         }
         if is_save && is_new && keeps_interval {
@@ -229,8 +241,10 @@ impl State {
         }
         if is_save && (is_new || attempt.saved == attempt.placed) {
             attempt.saved = saved;
-            attempt.stored = (keeps_stored_time && saved != now).then_some(now);
+            attempt.stored = if keeps_stored_time && saved != now { Some(now) } else { None };
         }
+
+        // A checkpoint that is no save still contains the earlier saves, unless the element is to start afresh.
         let kept = &mut extras.checkpoints;
         if mutants::is(Mutant::KeepFirstCheckpoint) && kept.contains_key(&slot.element) {
             return context.send(node, ToWorker::CheckpointKept { fence, content });
@@ -239,10 +253,12 @@ impl State {
             !is_save && known.is_none_or(|kept| kept.lacks_save || kept.resume == ResumeFrom::Nothing);
         let checkpoint = Checkpoint { fence, content, resume: ResumeFrom::Latest, lacks_save };
         let before = kept.insert(slot.element, checkpoint);
+
         context.send(node, ToWorker::CheckpointKept { fence, content });
         if before != Some(checkpoint) {
             context.event(What::Checkpointed { slot, fence, content });
         }
+
         if is_new && is_save {
             self.bill_attempt(fence);
             self.on_checkpoint_stored(slot.run, context);
@@ -263,32 +279,34 @@ impl State {
     ) {
         let Some(node) = self.nodes.get(&id) else { return };
         let Some(pool) = self.pools.get(&node.pool) else { return };
-        let coming = node.is_coming();
+        let is_coming = node.is_coming();
         let region = pool.settings.region.clone();
         let tier = pool.settings.tier;
         let family = pool.settings.size.family.clone();
-        if coming && scarce != Scarcity::Throttled {
+        if is_coming && scarce != Scarcity::Throttled {
             self.refuse_claims(node.pool);
         }
 
         let source = match scarce {
             // A stock-out makes only this pool back off. It is no failed boot, even if the cloud had accepted the request.
-            Scarcity::Stock if coming && self.has_reached(migration::LATE_SHORTAGES) => {
+            Scarcity::Stock if is_coming && self.has_reached(migration::LATE_SHORTAGES) => {
                 return self.fail_node(id, reason, context);
             }
-            Scarcity::Stock if coming => return self.on_node_failed(id, reason, context),
+            Scarcity::Stock if is_coming => return self.on_node_failed(id, reason, context),
             Scarcity::Stock => return,
             Scarcity::Family => Source::Family { region, family, tier },
             Scarcity::Throttled => Source::Provider { region },
             Scarcity::Tier => Source::Tier { region, tier },
             Scarcity::Region => Source::Region { region },
         };
+
         if !mutants::is(Mutant::ForgetScarcity) {
             self.scarce.refused(source, self.now, reason.chars().take(agreed::REASON).collect());
         }
         context.touch(IndexUpdate::Quota);
+
         // The shortage was recorded above in any case, but only a node that is still being created can fail.
-        if coming {
+        if is_coming {
             self.set_phase(id, NodePhase::Unusable { reason: reason.to_owned() }, context);
             self.record_node(id, NodeChange::Failed { reason: reason.to_owned() }, context);
         }

@@ -14,6 +14,7 @@ use crate::message::{End, Report};
 use crate::mutants::{self, Mutant};
 use crate::state::failures::{AttemptOutcome, FailingNode, OutcomeKind, QuarantineEvidence};
 use crate::state::migration;
+use crate::state::nodes::Node;
 use crate::state::runs::Attempt;
 use crate::time::Millis;
 use std::collections::BTreeSet;
@@ -50,21 +51,27 @@ impl State {
     /// Records the outcome of the attempt that `report` ends, for the failure rates. Returns the attempt's nodes if it
     /// has failed or stalled.
     pub(super) fn record_outcome(&mut self, report: &Report) -> Option<Vec<NodeId>> {
-        let attempt = self.attempt(report.fence).filter(|_| self.has_reached(migration::FAILURE_RATES))?;
+        if !self.has_reached(migration::FAILURE_RATES) {
+            return None;
+        }
+        let attempt = self.attempt(report.fence)?;
         let slot = attempt.slot;
         let run = self.run(slot.run)?;
+
         let element = match run.gang() {
             // A gang has one outcome, which is that of the first member to end.
             Some(_) if run.elements.counts().placed == run.elements.count() => 0,
             None if slot.element < COUNTED_ELEMENTS => slot.element,
             Some(_) | None => return None,
         };
+
         let kind = self.outcome_kind(attempt, report)?;
         let nodes: BTreeSet<NodeId> =
             self.gang_members(report.fence).map(|(_, member)| member.node).collect();
         if nodes.len() > LARGEST_GANG {
             return None;
         }
+
         let outcome = AttemptOutcome {
             slot: Slot { element, ..slot },
             root: self.trees.ancestors(slot.run).last().unwrap_or(slot.run),
@@ -74,7 +81,8 @@ impl State {
             kind,
             ended: self.wall,
         };
-        let suspects = (kind != OutcomeKind::Succeeded).then(|| outcome.nodes.clone());
+        let suspects = if kind == OutcomeKind::Succeeded { None } else { Some(outcome.nodes.clone()) };
+
         let pool = run.pool;
         let pool_size = self.pool(pool)?.nodes;
         if !self.outcomes.contains(&pool) {
@@ -93,6 +101,7 @@ impl State {
         if self.stalled_since(report.fence).is_some() {
             return Some(OutcomeKind::Stalled);
         }
+
         // A fault that the node has reported keeps runs away while it lasts, and must not count once it is repaired.
         if self.has_reached(migration::GPU_FAILURES)
             && matches!(report.end, End::System { .. })
@@ -100,12 +109,15 @@ impl State {
         {
             return None;
         }
+
         let has_failed = matches!(
             report.end,
             End::Exited { .. } | End::Signaled { out_of_memory: false, .. } | End::System { .. }
         );
-        (has_failed && attempt.stopping.is_none() && !self.is_refused_start(attempt.node, report))
-            .then_some(OutcomeKind::Failed)
+        if !has_failed || attempt.stopping.is_some() || self.is_refused_start(attempt.node, report) {
+            return None;
+        }
+        Some(OutcomeKind::Failed)
     }
 
     /// Quarantines a node if unrelated runs fail or stall there far more often than elsewhere.
@@ -113,11 +125,13 @@ impl State {
         let pool = self.node(id)?.pool;
         let name = |run: RunId| self.run(run).map_or_else(|| run.to_string(), |run| run.name.to_string());
         let evidence = self.outcomes.get(&pool)?.evidence_against(id, &name)?;
+
         // An already quarantined node needs no `may_quarantine` check, because its short quarantine is only being
         // extended.
         if self.set_aside_until(id).is_none() && !self.may_quarantine(id) {
             return None;
         }
+
         let reason = if self.is_own_machine(id) {
             format!("quarantined for {LONG_QUARANTINE_DAYS} days: {evidence}")
         } else {
@@ -125,6 +139,7 @@ impl State {
         };
         self.cordon(id, false, &reason, context);
         self.notify_quarantine(id, &reason);
+
         // These failures are attributed to this node, so they must not count against the other nodes of the same gangs.
         self.outcomes.get_mut(&pool)?.forget(id);
         let until = Some(self.now.after(Millis::seconds(LONG_QUARANTINE_DAYS * 86_400)));
@@ -146,10 +161,12 @@ impl State {
         let is_of_pool = |other: NodeId| self.nodes.get(&other).is_some_and(|other| other.pool == node.pool);
         let is_quarantined =
             |(other, failing): &(NodeId, &FailingNode)| failing.until.is_some() && is_of_pool(*other);
+        let is_other_ready = |(other_id, other): (NodeId, &Node)| {
+            other_id != id && other.pool == node.pool && other.is_ready()
+        };
+
         self.failing.iter().filter(is_quarantined).count() < self.max_quarantined(id)
-            && self
-                .nodes()
-                .any(|(other_id, other)| other_id != id && other.pool == node.pool && other.is_ready())
+            && self.nodes().any(is_other_ready)
             && !mutants::is(Mutant::KeepBadNode)
     }
 
@@ -164,6 +181,7 @@ impl State {
         if !self.has_reached(migration::PAST_ATTEMPTS) {
             return;
         }
+
         match reported {
             Some(End::Succeeded) => self.note_success(attempt, context),
             Some(End::Stopped | End::GivenBack { .. }) => {}
@@ -177,6 +195,8 @@ impl State {
             Some(_) if attempt.stopping.is_none() => self.note_failure(attempt),
             Some(_) | None => {}
         }
+
+        // This end may be new evidence for or against every node on which the run has failed.
         let failed_on = self.runs.get(attempt.slot.run).and_then(|run| run.failed_on().cloned());
         for node in failed_on.into_iter().flatten() {
             self.review_quarantine(node, context);
@@ -190,6 +210,7 @@ impl State {
             past.own_failures += u32::from(had_failed);
             past.works_elsewhere = !past.failed_on.is_empty() && (past.works_elsewhere || !had_failed);
         }
+
         // A success ends a streak of failures, but does not lift a quarantine for a high failure rate.
         if self.quarantine_evidence(attempt.node).is_none()
             && self.failing.remove(&attempt.node).is_some_and(|failing| failing.until.is_some())
@@ -209,10 +230,12 @@ impl State {
 
     fn note_failure(&mut self, attempt: &Attempt) {
         self.avoid_node(attempt);
+
         // The members of a gang fail together, so their failure does not show which node is at fault.
         if self.run(attempt.slot.run).is_none_or(|run| run.gang().is_some()) {
             return;
         }
+
         let mut failing = self.failing.remove(&attempt.node).unwrap_or_default();
         failing.failures.retain(|(slot, _)| *slot != attempt.slot);
         if failing.failures.len() >= REMEMBERED {
@@ -229,12 +252,14 @@ impl State {
         let Some(failing) = self.failing.get(&id).filter(|failing| failing.evidence.is_none()) else {
             return;
         };
+
         let max = self.max_quarantined(id);
         let counts = |(slot, lasted): &&(Slot, Millis)| {
             self.works_elsewhere(slot.run, *lasted, max) || mutants::is(Mutant::BlameAnyNode)
         };
         let evidence: Vec<Slot> =
             failing.failures.iter().filter(counts).map(|(slot, _)| *slot).take(FAILURES).collect();
+
         if evidence.len() < FAILURES {
             if failing.until.is_some() {
                 self.lift_quarantine(id, context);
@@ -255,6 +280,7 @@ impl State {
         let outlasts = |other: &Attempt| {
             !past.failed_on.contains(&other.node) && self.now.since(other.placed) > lasted.after(lasted)
         };
+
         // A single-element run counts as evidence only once it has succeeded, because its next attempt may just be
         // slower to start.
         let mut running = run.elements.placed().filter_map(|(_, fence)| self.attempts.get(&fence));
@@ -270,6 +296,7 @@ impl State {
             Some(format!("{}{index}", run.name))
         };
         let names: Vec<String> = evidence.iter().filter_map(name).collect();
+
         let times = self.failing.get(&id).map_or(0, |failing| failing.times);
         let pause = Millis(FIRST_QUARANTINE.0 << times.min(DOUBLINGS));
         let verb = if self.has_reached(migration::QUARANTINE_REASON) { "quarantined" } else { "set aside" };
@@ -278,6 +305,7 @@ impl State {
             pause.0 / 60_000,
             names.join(", ")
         );
+
         self.cordon(id, false, &reason, context);
         if let Some(failing) = self.failing.get_mut(&id) {
             failing.times = times.saturating_add(1);

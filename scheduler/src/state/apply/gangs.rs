@@ -28,6 +28,8 @@ impl State {
         context: &mut ApplyContext<'_>,
     ) -> Option<()> {
         let run = self.runs.get(id).filter(|run| run.gang().is_some())?;
+
+        // An elastic run may start with more members than its minimum.
         let elastic = run.elastic().filter(|elastic| elastic.may_borrow(self.now));
         let size = elastic.and_then(|elastic| elastic.round_down(places.len() as u32));
         let count = size.unwrap_or(run.elements.count()) as usize;
@@ -36,6 +38,8 @@ impl State {
         {
             return None;
         }
+
+        // A claim may already have paid for the quota and the workspace's slots.
         let exceeds_limit = (self.workspaces.get(&run.workspace)?.room() as usize) < count;
         let is_within_limits = || {
             (!exceeds_limit || mutants::is(Mutant::CrowdWorkspace))
@@ -44,6 +48,7 @@ impl State {
         if !self.placements_fit(id, places) || !(self.is_prepaid(id, places) || is_within_limits()) {
             return None;
         }
+
         // The provider may have reported a node's domain since this was planned.
         let domain = |place: &Place| self.nodes.get(&place.node).map(|node| &node.domain);
         if self.has_reached(migration::GANG_DOMAINS)
@@ -52,13 +57,16 @@ impl State {
         {
             return None;
         }
+
         if let Some(run) = self.runs.get_mut(id) {
             run.reset_gang_delay();
         }
+
         // A gang that was cancelled during a restart, and then retried, is still marked as restarting.
         if self.has_reached(migration::INTERRUPTED_RESTARTS) {
             self.end_gang_restart(id);
         }
+
         self.set_gang_size(id, count as u32, context);
         let mut fences = Vec::with_capacity(count);
         for (element, place) in (0..).zip(places) {
@@ -66,6 +74,7 @@ impl State {
             debug_assert!(fence.is_some(), "member {element} of {id} does not fit, although the gang does");
             fences.push(fence?);
         }
+
         // Each member receives the addresses of all members, so send the starts only after all are placed.
         let rendezvous = self.runs.get(id).and_then(|run| self.rendezvous(run));
         for (fence, place) in fences.into_iter().zip(places) {
@@ -97,6 +106,7 @@ impl State {
         let Some(run) = self.runs.get_mut(slot.run) else { return verdict };
         let canceled = run.cancel_requested;
         let Some(extras) = run.terms.as_mut() else { return verdict };
+
         match (verdict, extras.restart) {
             (AttemptVerdict::Ended(ending), _) if canceled => AttemptVerdict::Ended(ending),
             // The gang is restarting, so the member is requeued regardless of how it ended.
@@ -149,8 +159,10 @@ impl State {
             let node = self.nodes.get(&self.attempts.get(&fence)?.node)?;
             Some(node.address.to_string())
         };
+
         let placed: Vec<(u32, Fence)> = run.elements.placed().collect();
         let first = placed.first().map_or(0, |(_, fence)| fence.0);
+
         // The port must differ between log entries, and between gangs that start in the same entry.
         let port = PORTS.start + (first ^ first >> 16) % (PORTS.end - PORTS.start);
         let mut addresses: Vec<String> =

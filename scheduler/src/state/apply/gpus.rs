@@ -26,6 +26,7 @@ impl State {
             records.iter().map(|record| (record.model.clone(), record.memory_mib)).collect()
         };
         let changes_models = list_kinds(records) != list_kinds(self.gpu_records(id));
+
         self.change_inventory(id, &|inventory| inventory.records = Arc::new(records.to_vec()), context);
         if changes_models && !self.run_quota.is_empty() {
             // Recount, because the node's attempts will be refunded under the new GPU models and so must be charged
@@ -47,11 +48,13 @@ impl State {
         if device >= count {
             return Err(Refusal::UnknownGpu { node: id, device, count });
         }
-        let change = |inventory: &mut GpuInventory| match reason {
-            Some(reason) => {
-                drop(inventory.drains.insert(device, reason.chars().take(agreed::REASON).collect()))
+
+        let change = |inventory: &mut GpuInventory| {
+            if let Some(reason) = reason {
+                inventory.drains.insert(device, reason.chars().take(agreed::REASON).collect());
+            } else {
+                inventory.drains.remove(&device);
             }
-            None => drop(inventory.drains.remove(&device)),
         };
         self.change_inventory(id, &change, context);
         Ok(Outcome::Done)

@@ -9,7 +9,8 @@ use crate::state::runs::Band;
 
 impl State {
     fn read_terms(&self, id: RunId) -> Option<RuledTerms> {
-        let (run, settings) = (self.run(id)?, self.settings(id));
+        let run = self.run(id)?;
+        let settings = self.settings(id);
         Some(RuledTerms {
             need: run.need,
             priority: run.priority,
@@ -28,7 +29,9 @@ impl State {
 
     /// Returns the settings that the run `id` would have in the pool `to`, and the rule there that it breaks, if any.
     fn find_terms_in(&self, id: RunId, to: PoolId) -> Option<(RuledTerms, Option<String>)> {
-        let (run, pool, home) = (self.run(id)?, self.pool(to)?, self.read_home_terms(id)?);
+        let run = self.run(id)?;
+        let pool = self.pool(to)?;
+        let home = self.read_home_terms(id)?;
         if self.home_pool(id) == Some(to) || !self.has_run_rules(to) {
             return Some((home, None));
         }
@@ -37,6 +40,8 @@ impl State {
                 format!("pool {} has partitions, and so takes no runs from other pools", pool.settings.name);
             return Some((home, Some(reason)));
         }
+
+        // Pool rules apply to submissions, so describe the run as one, with the settings that it has at home.
         let mut submit = Submit {
             workspace: pool.settings.workspace.clone(),
             count: run.submitted_count(),
@@ -52,18 +57,18 @@ impl State {
         submit.settings = self.settings(id).cloned().unwrap_or_default();
         submit.settings.partitions = None;
         let options = self.pool_options.get(&to);
-        submit.settings.class = home
-            .class
-            .clone()
-            .filter(|class| options.is_some_and(|options| options.classes.contains_key(class)));
+        let is_class_of_pool =
+            |class: &String| options.is_some_and(|options| options.classes.contains_key(class));
+        submit.settings.class = home.class.clone().filter(is_class_of_pool);
         submit.settings.attempts.time_limit = home.time_limit;
         submit.settings.stall_rules = home.stall_rules;
-        let violation = self.impose_run_rules(to, &mut submit).or_else(|| {
-            let is_too_large = submit.need != home.need && !pool.can_hold(&submit.need);
-            is_too_large.then(|| {
-                format!("the defaults of pool {} make it too large for its nodes", pool.settings.name)
-            })
-        });
+
+        let mut violation = self.impose_run_rules(to, &mut submit);
+        if violation.is_none() && submit.need != home.need && !pool.can_hold(&submit.need) {
+            violation =
+                Some(format!("the defaults of pool {} make it too large for its nodes", pool.settings.name));
+        }
+
         let terms = RuledTerms {
             need: submit.need,
             priority: submit.priority,
@@ -89,26 +94,36 @@ impl State {
         to: PoolId,
         context: &mut ApplyContext<'_>,
     ) -> Option<Box<RuledTerms>> {
-        let home = self.read_home_terms(id).filter(|_| self.has_reached(migration::HELD_LIMITS))?;
+        if !self.has_reached(migration::HELD_LIMITS) {
+            return None;
+        }
+        let home = self.read_home_terms(id)?;
         let (terms, _) = self.find_terms_in(id, to)?;
+
         if terms != self.read_terms(id)? {
             // The charge depends on the class, and is made again after the command.
             self.refund_queued_run(id);
             let run = self.runs.get_mut(id)?;
             context.touch(IndexUpdate::Settings(id, run.demand()));
+
             if run.priority != terms.priority {
-                (run.priority, run.band) = (terms.priority, Band::of(terms.priority));
+                run.priority = terms.priority;
+                run.band = Band::of(terms.priority);
             }
-            (run.need, run.grace) = (terms.need, terms.grace);
+            run.need = terms.need;
+            run.grace = terms.grace;
             let extras = run.terms.get_or_insert_default();
-            (extras.protected, extras.expected_time) = (terms.is_protected, terms.expected_time);
+            extras.protected = terms.is_protected;
+            extras.expected_time = terms.expected_time;
+
             self.settings.change(id, |settings| {
                 settings.attempts.time_limit = terms.time_limit;
                 settings.class.clone_from(&terms.class);
                 settings.stall_rules.clone_from(&terms.stall_rules);
             });
         }
-        (terms != home).then(|| Box::new(home))
+
+        if terms == home { None } else { Some(Box::new(home)) }
     }
 
     /// Lets a client's `changes` to a guest outlast its stay.

@@ -19,12 +19,15 @@ pub(super) fn apply_rules(
     is_exempt: bool,
 ) -> Option<String> {
     let limits = if is_exempt { RunValues::default() } else { rules.limits };
+
     // These limits also act as defaults. Otherwise they would refuse every job that does not set the value.
     let mut implied = RunValues::default();
     implied.time = limits.time;
     implied.priority = Some(DEFAULT_PRIORITY);
     implied.on_idle_gpus = limits.on_idle_gpus;
     apply_defaults(rules.defaults.or(implied.clamp_to(limits)), submit);
+
+    // Measure the job as it now stands. An elastic run counts with its maximum size.
     let mut values = RunValues::of_run(
         submit.need,
         submit.priority,
@@ -36,6 +39,7 @@ pub(super) fn apply_rules(
     let members = submit.settings.elasticity.map_or(members, |range| range.max);
     values.nodes = Some(members);
     values.gpus = Some(submit.need.on(node_size).gpu_milli.saturating_mul(members).div_ceil(1000));
+
     if let Some(max) = limits.time.filter(|max| submit.settings.is_service && values.time > Some(*max)) {
         // A deployment has no time limit that its user could lower.
         return Some(format!(
@@ -47,15 +51,20 @@ pub(super) fn apply_rules(
     limits.describe_violation(values)
 }
 
+/// Gives `submit` each of the `defaults` for which the job states no value.
 fn apply_defaults(defaults: RunValues, submit: &mut Submit) {
-    if let Some(time) = defaults.time.filter(|_| submit.settings.find_time_limit().is_none()) {
+    if let Some(time) = defaults.time
+        && submit.settings.find_time_limit().is_none()
+    {
         submit.settings.attempts.time_limit = Some(time);
+
         // A deadline is checked against the job's own estimate, so use the time limit as the estimate only if there is
         // no deadline.
         if submit.scheduling.deadline.is_none() {
             submit.scheduling.expected_time.get_or_insert(time);
         }
     }
+
     if submit.priority == DEFAULT_PRIORITY && !submit.settings.stated.priority {
         submit.priority = defaults.priority.unwrap_or(DEFAULT_PRIORITY);
     }
@@ -65,6 +74,8 @@ fn apply_defaults(defaults: RunValues, submit: &mut Submit) {
     if submit.grace == DEFAULT_GRACE && !submit.settings.stated.grace {
         submit.grace = defaults.grace.unwrap_or(DEFAULT_GRACE);
     }
+
+    // Derive vCPUs and memory from the GPUs, and otherwise memory from the vCPUs.
     if let Need::Part(part) = &mut submit.need {
         let for_gpus = |each: u64| each.saturating_mul(part.gpu_milli.into()).div_ceil(1000);
         let vcpu = for_gpus(defaults.cpus_per_gpu.unwrap_or(0).into());
@@ -79,6 +90,7 @@ fn apply_defaults(defaults: RunValues, submit: &mut Submit) {
             part.memory_mib = defaults.memory_mib_per_cpu.unwrap_or(0).saturating_mul(part.vcpu.into());
         }
     }
+
     if let Some(rule) = defaults.on_idle_gpus {
         submit.settings.stall_rules.get_or_insert_default().idle_gpus.get_or_insert(rule);
     }

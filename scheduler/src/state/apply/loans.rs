@@ -36,6 +36,7 @@ impl State {
         let PlannedLoan { loan, max_taken, shared } = self.loan_for(offer, source)?;
         let slot = Slot { run: offer.child, element: self.run(offer.child)?.elements.next_waiting()? };
         let place = Place { node: self.attempt(offer.lender)?.node, devices: Devices::default() };
+
         let fence = self.add_attempt(slot, place, Resources::default(), context)?;
         self.attempts.get_mut(&fence)?.loan = Some(Box::new(loan));
         self.take_free_capacity(fence, Some(max_taken), shared);
@@ -65,25 +66,29 @@ impl State {
         let attempt = self.attempts.get_mut(&fence)?;
         let node = self.nodes.get_mut(&attempt.node)?;
         let before = attempt.clone();
+
         let borrowed = max.or(attempt.granted().minus(&attempt.resources))?;
         let mut taken = Resources {
             vcpu: borrowed.vcpu.min(node.free.vcpu),
             memory_mib: borrowed.memory_mib.min(node.free.memory_mib),
             gpu_milli: 0,
         };
-        let of_each = match attempt.granted().gpus()? {
+
+        // GPUs are taken one at a time, because only some of them may be free.
+        let per_device = match attempt.granted().gpus()? {
             GpuNeed::Whole(_) => GpuNeed::Whole(1),
             part @ (GpuNeed::Share(_) | GpuNeed::None) => part,
         };
         let own = attempt.devices.union(shared);
         let devices = attempt.granted_devices().iter().filter(|device| !own.contains(*device));
         for device in devices.filter_map(Devices::one) {
-            if let Some(left) = node.gpus.minus(of_each, device) {
+            if let Some(left) = node.gpus.minus(per_device, device) {
                 node.gpus = left;
                 attempt.devices = attempt.devices.union(device);
-                taken.gpu_milli += of_each.milli();
+                taken.gpu_milli += per_device.milli();
             }
         }
+
         node.free = node.free.minus(&taken)?;
         attempt.resources = attempt.resources.plus(&taken);
         let after = attempt.clone();

@@ -35,10 +35,12 @@ impl State {
         let Some(machine) = self.machines.node_mut(id) else {
             return self.on_local_node_checked(id, problem, context);
         };
+
         // A report that was in flight during the revocation must not lift the cordon.
         if machine.is_revoked && is_revocation_final {
             return;
         }
+
         machine.problem = problem.map(str::to_owned);
         let is_drained = machine.drained.is_some();
         match self.nodes.get(&id).map(|node| &node.phase) {
@@ -66,6 +68,7 @@ impl State {
         if !self.has_reached(migration::NODE_HEALTH) || self.health_problem(id) == problem {
             return;
         }
+
         let was_cordoned = self.cordoning_problem(id).is_some();
         let Some(node) = self.nodes.get_mut(&id) else { return };
         node.problem = problem.map(Into::into);
@@ -91,7 +94,7 @@ impl State {
     pub(super) fn cordon_unhealthy(&mut self, id: NodeId, context: &mut ApplyContext<'_>) {
         let is_ready =
             self.nodes.get(&id).is_some_and(Node::is_ready) && !mutants::is(Mutant::UseRejectingNode);
-        if let Some(problem) = self.health_problem(id).filter(|_| is_ready).map(str::to_owned) {
+        if is_ready && let Some(problem) = self.health_problem(id).map(str::to_owned) {
             self.cordon(id, false, &problem, context);
         }
     }

@@ -36,6 +36,8 @@ impl State {
             let reason = "its nodes are VMs of a provider; choose another name".to_owned();
             return Err(Refusal::BadPool { pool: settings.name.clone(), reason });
         }
+
+        // The pool has exactly the nodes that have joined. Without a stated size, it keeps the one that it has.
         let nodes = known.map_or(0, |(_, pool)| pool.nodes);
         let mut settings = settings.with_min_instances(nodes).with_max_instances(nodes);
         let is_new = known.is_none();
@@ -46,14 +48,19 @@ impl State {
             Some((_, pool)) => settings.size = pool.settings.size.clone(),
             None => settings.size.capacity = NO_MACHINE,
         }
+
         let outcome = self.apply_pool(&settings, context)?;
         let workspace = self.workspace(&settings.workspace);
         if let Some((id, _)) = workspace.and_then(|workspace| self.find_pool(workspace, &settings.name)) {
             self.machines.add_pool(id);
-            if let Some(pool) = self.pools.get_mut(&id).filter(|_| is_new && !has_size) {
+            if is_new
+                && !has_size
+                && let Some(pool) = self.pools.get_mut(&id)
+            {
                 pool.sizes = Some(BTreeMap::new());
             }
-            if self.pools.get_mut(&id).is_some_and(|pool| std::mem::take(&mut pool.is_pruned)) {
+            let was_pruned = self.pools.get_mut(&id).is_some_and(|pool| std::mem::take(&mut pool.is_pruned));
+            if was_pruned {
                 self.follow_pool_drain(id, context);
             }
         }
@@ -73,6 +80,7 @@ impl State {
                 "its nodes are VMs of a provider, so it has no machines to keep; delete it".to_owned();
             return Err(Refusal::BadPool { pool: name.to_owned(), reason });
         }
+
         let pool = self.pools.get_mut(&id).ok_or_else(|| Refusal::UnknownPool(name.to_owned()))?;
         if pool.open_runs > 0 {
             return Err(Refusal::PoolInUse { pool: name.to_owned(), runs: pool.open_runs });
@@ -98,11 +106,13 @@ impl State {
                 return Err(stated_size(pool));
             }
         }
+
         if let Admits::Successor { of } = token.admits
             && !self.controllers.contains(&of)
         {
             return Err(Refusal::UnknownController(of));
         }
+
         self.machines.drop_expired_tokens(self.wall);
         let count = self.machines.tokens().count() as u64 + 1;
         check_limit("the number of join tokens", count, agreed::JOIN_TOKENS as u64)?;
@@ -145,6 +155,7 @@ impl State {
         Ok(outcome)
     }
 
+    /// Adds the nodes of a machine that presents a join token, and creates its pool if that does not exist.
     pub(super) fn join_machine(
         &mut self,
         joining: &JoiningMachine,
@@ -152,50 +163,49 @@ impl State {
     ) -> CommandReply {
         check_name("name of a machine", &joining.name)?;
         check_labels(&joining.labels)?;
+
+        // A machine whose key is known keeps its nodes, and needs no token.
         let known = self.machines.nodes_with_key(joining.key);
         if !known.is_empty() {
             let outcome = self.join_again(known.clone(), joining.capacity, context)?;
-            known.into_iter().for_each(|node| self.set_domain(node, &joining.labels, context));
+            for node in known {
+                self.set_domain(node, &joining.labels, context);
+            }
             return Ok(outcome);
         }
+
         let Admits::Workers { workspace, pool, node } = self.check_join_token(&joining.token)? else {
             return Err(Refusal::OtherJoinToken { admits: "controllers".into(), wanted: "worker".into() });
         };
         let found = self.workspace(&workspace).and_then(|id| Some(self.find_pool(id, &pool)?.0));
+
         // A pool of VMs with this name may have been created after the token was issued.
         if self.has_reached(migration::JOINS_CHECK_POOL)
             && found.is_some_and(|id| !self.machines.has_pool(id))
         {
             return Err(pool_of_vms(&pool));
         }
+
         // The size of each node; `None` if the whole machine becomes one node.
-        let offered = match found.and_then(|id| self.pools.get(&id)) {
+        let node_size = match found.and_then(|id| self.pools.get(&id)) {
             Some(known) if known.deleting => return Err(Refusal::PoolDeleting(pool)),
-            Some(known) => (!known.is_unequal()).then(|| *known.capacity()),
-            None => node.or((!self.has_reached(migration::UNEQUAL_MACHINES)).then_some(joining.capacity)),
+            Some(known) if known.is_unequal() => None,
+            Some(known) => Some(*known.capacity()),
+            None if node.is_some() || self.has_reached(migration::UNEQUAL_MACHINES) => node,
+            None => Some(joining.capacity),
         };
-        let size = offered.is_none().then_some(joining.capacity);
-        if let Some(size) = size {
-            check_size(&pool, &size)?;
-        }
-        let count = offered.map_or(1, |offered| nodes_on(&joining.capacity, &offered));
-        if let Some(offered) = offered.filter(|_| count == 0) {
-            return Err(Refusal::MachineTooSmall {
-                machine: joining.name.clone(),
-                pool,
-                has: joining.capacity.to_string(),
-                needs: offered.to_string(),
-            });
-        }
+        let count = count_nodes(joining, &pool, node_size)?;
         let id = match found {
             Some(id) => id,
-            None => self.ensure_machine_pool(&workspace, &pool, offered, context)?,
+            None => self.ensure_machine_pool(&workspace, &pool, node_size, context)?,
         };
+
         // A reinstalled machine replaces the old one of the same name. It could also be a different host, so the old
         // machine's runs are requeued only when their leases have expired.
         for before in self.machines.nodes_with_name(&joining.name) {
             self.end_membership(before, "another machine has joined with its name", context);
         }
+
         self.use_token(&joining.token);
         let machine = MachineNode {
             name: joining.name.as_str().into(),
@@ -205,8 +215,10 @@ impl State {
             is_revoked: false,
             problem: None,
         };
-        let nodes = (0..count).map(|_| self.add_machine_node(id, machine.clone(), size, context)).collect();
-        self.count_size(id, None, size, context);
+        let own_size = if node_size.is_some() { None } else { Some(joining.capacity) };
+        let nodes =
+            (0..count).map(|_| self.add_machine_node(id, machine.clone(), own_size, context)).collect();
+        self.count_size(id, None, own_size, context);
         self.count_machine_nodes(id, context);
         Ok(Outcome::Machine { nodes })
     }
@@ -215,21 +227,23 @@ impl State {
         &mut self,
         workspace: &str,
         name: &str,
-        offered: Option<Resources>,
+        node_size: Option<Resources>,
         context: &mut ApplyContext<'_>,
     ) -> Result<PoolId, Refusal> {
-        let capacity = offered.unwrap_or(NO_MACHINE);
+        let capacity = node_size.unwrap_or(NO_MACHINE);
+
         // Quota is counted per VM family, so each pool of machines gets its own family.
         let size = VmSize { name: name.into(), family: name.into(), capacity, hourly_price_micros: 0 };
         let settings = PoolSettings::new(name, size, 0)
             .with_workspace(workspace.to_owned())
             .with_region(MACHINES_REGION.to_owned())
             .with_order(self.default_order());
+
         pools::check(&settings)?;
         let workspace = self.ensure_workspace(workspace);
         let id = self.add_pool(workspace, settings.clone());
         if let Some(pool) = self.pools.get_mut(&id) {
-            pool.sizes = offered.is_none().then(BTreeMap::new);
+            pool.sizes = if node_size.is_some() { None } else { Some(BTreeMap::new()) };
         }
         self.machines.add_pool(id);
         context.touch(IndexUpdate::Pool(id));
@@ -247,6 +261,7 @@ impl State {
         self.next_node += 1;
         let id = NodeId(self.next_node);
         let now = self.moment();
+
         if let Some(pool) = self.pools.get_mut(&pool_id) {
             pool.nodes += 1;
             let phase = NodePhase::Unusable { reason: NOT_CONNECTED.into() };
@@ -257,6 +272,7 @@ impl State {
             self.nodes.insert(id, node);
             self.quota.charge(&account, Stage::Bound, vcpu, now);
         }
+
         self.set_domain(id, &machine.labels, context);
         self.machines.add_node(id, machine);
         context.touch(IndexUpdate::Node(id));
@@ -266,7 +282,8 @@ impl State {
 
     /// Puts a node into the domain that its machine names, if it names one.
     fn set_domain(&mut self, id: NodeId, labels: &Labels, context: &mut ApplyContext<'_>) {
-        if let Some(domain) = labels.get(DOMAIN_LABEL).filter(|_| self.has_reached(migration::GPU_RECORDS))
+        if self.has_reached(migration::GPU_RECORDS)
+            && let Some(domain) = labels.get(DOMAIN_LABEL)
             && let Some(node) = self.nodes.get_mut(&id)
         {
             node.domain = domain.as_str().into();
@@ -334,6 +351,26 @@ impl State {
             self.on_node_gone(id, context);
         }
     }
+}
+
+/// Returns the number of nodes that a machine gives `pool`, or refuses a machine that cannot give it any. Without a
+/// `node_size`, the whole machine is one node.
+fn count_nodes(joining: &JoiningMachine, pool: &str, node_size: Option<Resources>) -> Result<u32, Refusal> {
+    let Some(node_size) = node_size else {
+        check_size(pool, &joining.capacity)?;
+        return Ok(1);
+    };
+
+    let count = nodes_on(&joining.capacity, &node_size);
+    if count == 0 {
+        return Err(Refusal::MachineTooSmall {
+            machine: joining.name.clone(),
+            pool: pool.to_owned(),
+            has: joining.capacity.to_string(),
+            needs: node_size.to_string(),
+        });
+    }
+    Ok(count)
 }
 
 /// Returns the refusal for a machine, or a join token, that names a pool whose nodes come from a provider.

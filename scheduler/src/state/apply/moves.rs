@@ -9,7 +9,7 @@ use crate::message::StopCause;
 use crate::resources::Tier;
 use crate::state::claims::PreemptionClaim;
 use crate::state::migration;
-use crate::state::runs::{Attempt, Run};
+use crate::state::runs::{Attempt, Run, RunExtras};
 
 impl State {
     /// Stops all elements of a run, so that it can return to cheaper VMs.
@@ -35,7 +35,8 @@ impl State {
     /// Stops a run that has just saved, and stores its claim on a cheaper place.
     pub(super) fn relocate(&mut self, relocation: &Relocation, context: &mut ApplyContext<'_>) -> Option<()> {
         let Relocation { run: id, fences, pool: to, places, purpose } = relocation;
-        let (run, pool) = (self.run(*id)?, self.pool(*to)?);
+        let run = self.run(*id)?;
+        let pool = self.pool(*to)?;
 
         let is_own = |fence: &Fence| self.attempt(*fence).is_some_and(|attempt| attempt.slot.run == *id);
         let is_running = fences.iter().all(|fence| is_own(fence) && self.is_running(*fence));
@@ -51,7 +52,8 @@ impl State {
         }
 
         let first = self.attempt(*fences.first()?)?;
-        let (node, element) = (first.node, first.slot.element);
+        let node = first.node;
+        let element = first.slot.element;
         let reason = match purpose {
             RelocationPurpose::Return => {
                 format!("returns to low-priority VMs in pool {}", pool.settings.name)
@@ -131,33 +133,40 @@ impl State {
         if !self.may_choose_pool(to) || pool.workspace != workspace || !pool.can_hold(&run.need) {
             return None;
         }
+
         let name = pool.settings.name.clone();
         let home_terms = if is_at_home { None } else { self.adopt_terms(id, to, context) };
+
         // A predicted run time is valid only in the pool that predicted it.
-        self.change_extras(
-            id,
-            &|extras| (extras.predicted_time, extras.ranking_time) = (None, None),
-            context,
-        );
+        let forget_predictions = |extras: &mut RunExtras| {
+            extras.predicted_time = None;
+            extras.ranking_time = None;
+        };
+        self.change_extras(id, &forget_predictions, context);
+
         self.pools.get_mut(&to)?.open_runs += 1;
         if let Some(pool) = self.pools.get_mut(&from) {
             pool.open_runs -= 1;
         }
         let run = self.runs.get_mut(id)?;
         run.pool = to;
+
+        // Remember where the run came from, so that it can return to cheaper VMs.
         let extras = run.terms.get_or_insert_default();
-        extras.moved_from = (!is_at_home).then_some(from);
+        extras.moved_from = if is_at_home { None } else { Some(from) };
         if self.pools.get(&from).is_some_and(|from| from.settings.tier == Tier::LowPriority) {
             extras.cheaper = Some(from);
         }
         if !is_at_home {
             self.record_move(id, from, home_terms);
         }
+
         self.update_backfill_time(id, context);
         if self.puts_short_first(to) {
             self.set_ranking_time(id);
             context.touch(IndexUpdate::Settings(id, self.run(id)?.demand()));
         }
+
         self.unpin_run(from, id);
         context.touch(IndexUpdate::Moved(id, from));
         context.event(What::Moved { run: id, pool: name });

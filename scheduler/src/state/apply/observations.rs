@@ -18,13 +18,10 @@ impl State {
     pub(super) fn apply_observed(&mut self, observation: &Observation, context: &mut ApplyContext<'_>) {
         match observation {
             Observation::ControllerSeen { id, card } => self.on_controller_seen(*id, card, context),
-            Observation::NodeBooting { node } | Observation::NodeCreated { node, .. } => {
-                if let Observation::NodeCreated { vm, ago, .. } = observation {
-                    self.on_vm_created(*node, vm, *ago);
-                }
-                if self.nodes.get(node).is_some_and(|node| node.phase == NodePhase::Requested) {
-                    self.set_phase(*node, NodePhase::Booting, context);
-                }
+            Observation::NodeBooting { node } => self.on_node_booting(*node, context),
+            Observation::NodeCreated { node, vm, ago, .. } => {
+                self.on_vm_created(*node, vm, *ago);
+                self.on_node_booting(*node, context);
             }
             Observation::NodeReady { node, incarnation } => self.on_node_ready(*node, *incarnation, context),
             Observation::NodePlaced { node, domain } => {
@@ -84,6 +81,12 @@ impl State {
         }
     }
 
+    fn on_node_booting(&mut self, id: NodeId, context: &mut ApplyContext<'_>) {
+        if self.nodes.get(&id).is_some_and(|node| node.phase == NodePhase::Requested) {
+            self.set_phase(id, NodePhase::Booting, context);
+        }
+    }
+
     fn on_agent_identified(&mut self, id: NodeId, protocol: u32, context: &mut ApplyContext<'_>) {
         if let Some(node) = self.nodes.get_mut(&id) {
             node.agent_protocol = Some(protocol);
@@ -91,31 +94,16 @@ impl State {
         }
     }
 
+    /// Handles an agent that attaches. A new `incarnation` means that the node has lost whatever ran on it.
     fn on_node_ready(&mut self, id: NodeId, incarnation: u64, context: &mut ApplyContext<'_>) {
         let Some(node) = self.nodes.get(&id) else { return };
         self.machines.absent.remove(&id);
+
         match node.phase {
             NodePhase::Requested | NodePhase::Booting => {
                 let pool = node.pool;
                 let took = self.now.since(node.requested);
-                self.on_vm_ready(id, pool);
-                self.set_phase(id, NodePhase::Ready, context);
-                if let Some(node) = self.nodes.get_mut(&id) {
-                    node.incarnation = incarnation;
-                }
-                if let Some(pool) = self.pools.get_mut(&pool) {
-                    pool.boot_succeeded(took);
-                    if self.scarce.granted(pool) {
-                        // Other pools may have been waiting for the same shortage to end.
-                        context.touch(IndexUpdate::Quota);
-                    }
-                }
-                context.touch(IndexUpdate::Pool(pool));
-                self.record_node(id, NodeChange::Ready, context);
-                self.cordon_with_pool(id, context);
-                if self.has_reached(migration::NODE_HEALTH) {
-                    self.cordon_unhealthy(id, context);
-                }
+                self.on_node_booted(id, pool, took, incarnation, context);
             }
             NodePhase::Ready | NodePhase::Draining { .. } | NodePhase::Cordoned { .. }
                 if node.incarnation != incarnation =>
@@ -136,6 +124,37 @@ impl State {
             | NodePhase::Unusable { .. }
             | NodePhase::Leaving
             | NodePhase::Cordoned { .. } => {}
+        }
+    }
+
+    /// Makes a new node ready, whose boot `took` this long. A drain of its pool or a failing health check applies at once.
+    fn on_node_booted(
+        &mut self,
+        id: NodeId,
+        pool: PoolId,
+        took: Millis,
+        incarnation: u64,
+        context: &mut ApplyContext<'_>,
+    ) {
+        self.on_vm_ready(id, pool);
+        self.set_phase(id, NodePhase::Ready, context);
+        if let Some(node) = self.nodes.get_mut(&id) {
+            node.incarnation = incarnation;
+        }
+
+        if let Some(pool) = self.pools.get_mut(&pool) {
+            pool.boot_succeeded(took);
+            if self.scarce.granted(pool) {
+                // Other pools may have been waiting for the same shortage to end.
+                context.touch(IndexUpdate::Quota);
+            }
+        }
+        context.touch(IndexUpdate::Pool(pool));
+
+        self.record_node(id, NodeChange::Ready, context);
+        self.cordon_with_pool(id, context);
+        if self.has_reached(migration::NODE_HEALTH) {
+            self.cordon_unhealthy(id, context);
         }
     }
 
@@ -168,6 +187,7 @@ impl State {
         if matches!(node.phase, NodePhase::Unusable { .. } | NodePhase::Leaving) {
             return;
         }
+
         let pool = node.pool;
         let now = self.now;
         if node.is_coming() {
@@ -176,6 +196,7 @@ impl State {
             }
             context.touch(IndexUpdate::Pool(pool));
         }
+
         self.lose_attempts(id, &format!("its node failed: {reason}"), context);
         self.set_phase(id, NodePhase::Unusable { reason: reason.to_owned() }, context);
         self.record_node(id, NodeChange::Failed { reason: reason.to_owned() }, context);
@@ -183,12 +204,8 @@ impl State {
 
     fn on_node_overused(&mut self, id: NodeId, reason: &str, context: &mut ApplyContext<'_>) {
         for fence in self.fences_on(id) {
-            self.fail_killed_attempt(
-                fence,
-                End::Signaled { signal: SIGKILL, out_of_memory: false },
-                reason,
-                context,
-            );
+            let end = End::Signaled { signal: SIGKILL, out_of_memory: false };
+            self.fail_killed_attempt(fence, end, reason, context);
         }
         self.on_node_failed(id, reason, context);
     }
@@ -200,20 +217,18 @@ impl State {
         suspects: &[Fence],
         context: &mut ApplyContext<'_>,
     ) {
+        // An attempt that was alone on the node is to blame in any case.
         let mut culprits = self.fences_on(id);
         if culprits.len() > 1 {
             culprits.retain(|fence| suspects.contains(fence));
         }
+
         for fence in culprits {
             let Some(attempt) = self.attempt(fence) else { continue };
             let reason =
                 format!("out of memory: it may use {} MiB, and {reason}", attempt.granted().memory_mib);
-            self.fail_killed_attempt(
-                fence,
-                End::Signaled { signal: SIGKILL, out_of_memory: true },
-                &reason,
-                context,
-            );
+            let end = End::Signaled { signal: SIGKILL, out_of_memory: true };
+            self.fail_killed_attempt(fence, end, &reason, context);
         }
         self.on_node_failed(id, reason, context);
     }
@@ -222,11 +237,13 @@ impl State {
         if !self.nodes.get(&id).is_some_and(|node| node.is_up()) {
             return;
         }
+
         // A cloud may evict a low-priority VM without notice, so treat its loss as an eviction.
         let pool = self.nodes.get(&id).and_then(|node| self.pools.get(&node.pool));
         if self.rentals.vm(id).is_some() && pool.is_some_and(|pool| pool.settings.tier == Tier::LowPriority) {
             return self.on_node_evicted(id, Millis(0), context);
         }
+
         let is_revoked = self.machines.node(id).is_some_and(|machine| machine.is_revoked);
         let reason = if is_revoked && self.has_reached(migration::STOPPED_MACHINES) {
             "its machine was removed from the cluster, and its lease has ended"
@@ -238,24 +255,28 @@ impl State {
         self.record_node(id, NodeChange::Lost, context);
     }
 
+    /// Removes a node and every record of it, and refunds its quota.
     pub(super) fn on_node_gone(&mut self, id: NodeId, context: &mut ApplyContext<'_>) {
         let Some(node) = self.nodes.get(&id) else { return };
         let pool_id = node.pool;
         let stage = node.stage();
         let size = node.size;
         let now = self.moment();
+
         self.record_lifetime(pool_id, self.now.since(node.requested));
         self.lose_attempts(id, "its node is gone", context);
         self.record_node(id, NodeChange::Gone, context);
         self.on_vm_gone(id, pool_id);
         self.withdraw_announced_end(id, pool_id, context);
         debug_assert!(self.fences_on(id).is_empty(), "{id} is removed while it has attempts");
+
         self.set_isolation(id, Isolation::Confined, context);
         self.nodes.remove(&id);
         self.machines.remove_node(id);
         self.authority.forget(id);
         self.failing.remove(&id);
         self.gpus.remove(&id);
+
         if let Some(pool) = self.pools.get_mut(&pool_id) {
             pool.nodes -= 1;
             let account = pool.account();
@@ -265,6 +286,7 @@ impl State {
             }
             context.touch(IndexUpdate::Quota);
         }
+
         context.touch(IndexUpdate::Node(id));
         context.touch(IndexUpdate::Pool(pool_id));
         self.count_machine_nodes(pool_id, context);
@@ -306,11 +328,13 @@ impl State {
         let Some(node) = self.nodes.get_mut(&id) else {
             return;
         };
+
         // Any change of phase supersedes a quarantine. Otherwise its expiry would also end a client's drain, for example.
         if let Some(failing) = self.failing.get_mut(&id) {
             failing.until = None;
             failing.evidence = None;
         }
+
         let before = node.stage();
         let served = node.serves();
         debug_assert_ne!(node.phase, NodePhase::Leaving, "{id} was released, and cannot become {phase:?}");
@@ -319,11 +343,16 @@ impl State {
         node.drain_deadline = None;
         node.since = self.now;
         let after = node.stage();
+
         if served && !node.serves() {
             // Other pools can start counting on this node's quota, so they must be replanned.
             context.touch(IndexUpdate::Quota);
         }
-        if let Some(pool) = self.pools.get(&node.pool).filter(|_| before != after) {
+
+        // Move the node's charge to its new stage.
+        if before != after
+            && let Some(pool) = self.pools.get(&node.pool)
+        {
             let account = pool.account();
             let vcpu = u64::from(node.capacity(pool).vcpu);
             self.quota.refund(&account, before, vcpu, now);
@@ -331,6 +360,7 @@ impl State {
                 self.quota.charge(&account, after, vcpu, now);
             }
         }
+
         context.touch(IndexUpdate::Node(id));
     }
 
@@ -342,20 +372,23 @@ impl State {
 
     pub(super) fn drop_pool_if_empty(&mut self, id: PoolId, context: &mut ApplyContext<'_>) {
         let Some(pool) = self.pools.get(&id) else { return };
-        if pool.deleting && pool.nodes == 0 && pool.open_runs == 0 {
-            let settings = pool.settings.clone();
-            debug_assert!(self.nodes().all(|(_, node)| node.pool != id), "{id} is dropped before its nodes");
-            self.pools.remove(&id);
-            self.drained_pools.remove(&id);
-            self.outcomes.remove(&id);
-            self.pool_options.remove(&id);
-            self.bookings.remove(&|stored| stored.pool == id);
-            self.machines.remove_pool(id);
-            self.rentals.pools.remove(&id);
-            // Runs that moved from this pool to a fallback are no longer charged to this pool's team.
-            self.run_quota = self.recount_quota();
-            context.touch(IndexUpdate::Pool(id));
-            context.event(What::PoolDeleted { workspace: settings.workspace, pool: settings.name });
+        if !pool.deleting || pool.nodes > 0 || pool.open_runs > 0 {
+            return;
         }
+        let settings = pool.settings.clone();
+        debug_assert!(self.nodes().all(|(_, node)| node.pool != id), "{id} is dropped before its nodes");
+
+        self.pools.remove(&id);
+        self.drained_pools.remove(&id);
+        self.outcomes.remove(&id);
+        self.pool_options.remove(&id);
+        self.bookings.remove(&|stored| stored.pool == id);
+        self.machines.remove_pool(id);
+        self.rentals.pools.remove(&id);
+
+        // Runs that moved from this pool to a fallback are no longer charged to this pool's team.
+        self.run_quota = self.recount_quota();
+        context.touch(IndexUpdate::Pool(id));
+        context.event(What::PoolDeleted { workspace: settings.workspace, pool: settings.name });
     }
 }

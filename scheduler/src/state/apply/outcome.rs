@@ -38,10 +38,13 @@ fn verdict(
         && !mutants::is(Mutant::RequeueCanceled);
     let Tries { user, system, evicted, preempted, earlier, stalled, yielded } = attempt.tries;
     let tries = attempt.tries;
-    let for_free = || AttemptVerdict::Requeued(Tries { earlier: earlier.saturating_add(1), ..tries });
+    let requeue_for_free = || AttemptVerdict::Requeued(Tries { earlier: earlier.saturating_add(1), ..tries });
+
     match (end, attempt.stopping) {
         (End::Succeeded, _) => AttemptVerdict::Ended(Ending::Completed),
         _ if canceled => AttemptVerdict::Ended(Ending::Canceled),
+
+        // If the attempt was requested to stop, the cause of that request decides.
         (_, Some(StopCause::Evicted))
             if evicted < agreed::EVICTIONS && !mutants::is(Mutant::BlameEvicted) =>
         {
@@ -54,7 +57,7 @@ fn verdict(
             AttemptVerdict::Requeued(Tries { yielded: yielded.saturating_add(1), ..tries })
         }
         (_, Some(StopCause::Booked | StopCause::Growing | StopCause::Shrinking | StopCause::Economizing)) => {
-            for_free()
+            requeue_for_free()
         }
         (_, Some(StopCause::Postponed | StopCause::Drained | StopCause::Capped | StopCause::NodeLeaving)) => {
             let earlier = earlier.saturating_add(u32::from(state.has_reached(migration::PAST_ATTEMPTS)));
@@ -64,8 +67,10 @@ fn verdict(
             AttemptVerdict::Requeued(Tries { stalled: stalled.saturating_add(1), ..tries })
         }
         (_, Some(StopCause::Stalled)) | (End::Stalled { .. }, _) => AttemptVerdict::Ended(Ending::Failed),
-        _ if is_refused => for_free(),
-        (End::GivenBack { .. }, _) => for_free(),
+
+        // Otherwise the way in which the attempt ended decides.
+        _ if is_refused => requeue_for_free(),
+        (End::GivenBack { .. }, _) => requeue_for_free(),
         (End::Stopped | End::System { .. }, _) if system + 1 < agreed::SYSTEM_TRIES => {
             AttemptVerdict::Requeued(Tries { system: system + 1, ..tries })
         }
@@ -91,12 +96,15 @@ enum EndSource<'a> {
 impl State {
     /// Accepts the report on an attempt's end. Elements get results only here.
     pub(super) fn accept_report(&mut self, report: &Report, context: &mut ApplyContext<'_>) {
-        let stop = self.stall_stop(report.fence).filter(|_| report.end != End::Succeeded);
+        // An attempt that was stopped for a stall ends as stalled, unless it succeeded after all.
+        let stop = if report.end == End::Succeeded { None } else { self.stall_stop(report.fence) };
         let stalled =
             stop.map(|stop| Report { end: End::Stalled { reason: stop.reason.clone() }, ..report.clone() });
         let report = stalled.as_ref().unwrap_or(report);
+
         let failure = self.review_gpu_failure(report);
         let report = failure.as_ref().map_or(report, |failure| &failure.report);
+
         self.finish_attempt(report.fence, &report.end, EndSource::Reported(report), context);
         if let Some(run) = failure.and_then(|failure| failure.suspect) {
             self.hold_suspect(run, context);
@@ -105,12 +113,8 @@ impl State {
 
     /// Ends an attempt from which no report will come.
     pub(super) fn attempt_lost(&mut self, fence: Fence, reason: &str, context: &mut ApplyContext<'_>) {
-        self.finish_attempt(
-            fence,
-            &End::System { reason: reason.to_owned() },
-            EndSource::Lost(reason),
-            context,
-        );
+        let end = End::System { reason: reason.to_owned() };
+        self.finish_attempt(fence, &end, EndSource::Lost(reason), context);
     }
 
     /// Ends an attempt that was killed along with its agent, through its own fault. This uses up one of the run's retries.
@@ -124,6 +128,7 @@ impl State {
         self.finish_attempt(fence, &end, EndSource::Lost(reason), context);
     }
 
+    /// Removes an attempt that has ended, accounts for it, and ends or requeues its element.
     fn finish_attempt(
         &mut self,
         fence: Fence,
@@ -131,6 +136,7 @@ impl State {
         source: EndSource<'_>,
         context: &mut ApplyContext<'_>,
     ) {
+        // These steps need the attempt, so they come before its removal.
         let unsaved = self.bill_attempt(fence);
         let stop = self.stall_stop(fence).cloned();
         let suspects = match source {
@@ -139,10 +145,12 @@ impl State {
         };
         self.close_stalls(fence, context);
         let Some(attempt) = self.remove_attempt(fence, context) else { return };
+
+        // Record the work that is lost, and what the attempt shows about run times.
         let is_interrupted =
             matches!(end, End::Stopped | End::System { .. } | End::GivenBack { .. } | End::Stalled { .. })
                 && attempt.stopping != Some(StopCause::Canceled);
-        if let Some(unsaved) = unsaved.filter(|_| is_interrupted) {
+        if is_interrupted && let Some(unsaved) = unsaved {
             self.lose_work(&attempt, unsaved);
         }
         if *end == End::Succeeded {
@@ -151,6 +159,8 @@ impl State {
         self.count_service(&attempt, end, context);
         self.end_merge_saving(&attempt);
         self.record_overrun(&attempt, context);
+
+        // Decide what becomes of the element. The rules of its run and of its gang can overrule the first verdict.
         let slot = attempt.slot;
         let Some(run) = self.runs.get(slot.run) else { return };
         let is_refused =
@@ -165,15 +175,15 @@ impl State {
                 if matches!(source, EndSource::Lost(_)) && mutants::is(Mutant::LoseElement) => {}
             AttemptVerdict::Requeued(tries) => self.requeue_element(&attempt, fence, tries, source, context),
         }
+
+        // Review what the end shows about the gang and the nodes.
         self.review_gang_stall(slot.run, context);
         for node in suspects {
             self.review_failure_rate(node, context);
         }
-        self.update_quarantines(
-            &attempt,
-            (matches!(source, EndSource::Reported(_)) && !is_refused).then_some(end),
-            context,
-        );
+        let is_evidence = matches!(source, EndSource::Reported(_)) && !is_refused;
+        self.update_quarantines(&attempt, is_evidence.then_some(end), context);
+
         context.touch(IndexUpdate::Run(slot.run));
         self.close_if_over(slot.run, context);
     }
@@ -189,15 +199,21 @@ impl State {
         let keeps_numbering = self.has_reached(migration::PAST_ATTEMPTS);
         let keeps_gang_saves = self.has_reached(migration::LASTING_CHECKPOINTS);
         let Some(run) = self.runs.get_mut(slot.run) else { return };
+
         run.elements.end(slot.element, ending);
         if keeps_numbering {
             attempt_numbers::note_end(run, slot.element, ending, attempt.tries.next_attempt());
         }
+
         // A completed element never resumes, unless its gang restarts. History still keeps its checkpoint for users.
         let may_start_again = run.gang().is_some() && keeps_gang_saves;
-        if let Some(extras) = run.terms.as_mut().filter(|_| ending == Ending::Completed && !may_start_again) {
+        if ending == Ending::Completed
+            && !may_start_again
+            && let Some(extras) = run.terms.as_mut()
+        {
             extras.checkpoints.remove(&slot.element);
         }
+
         context.event(match source {
             EndSource::Reported(report) => What::Ended {
                 slot,
@@ -227,6 +243,7 @@ impl State {
         if !mutants::is(Mutant::KeepWaiting) {
             run.waits_since = self.now;
         }
+
         let (reason, report) = match source {
             EndSource::Reported(report) => (
                 requeue_reason::write(&report.end, self.find_recorded_cause(attempt)),
@@ -235,6 +252,7 @@ impl State {
             EndSource::Lost(reason) => (reason.to_owned(), None),
         };
         context.event(What::Requeued { slot, fence, reason, report });
+
         self.end_gang_restart(slot.run);
         self.restore_min_size(slot.run, context);
         if attempt.stopping == Some(StopCause::Postponed) {
@@ -262,10 +280,12 @@ impl State {
             self.node(attempt.node).is_some_and(|node| node.attempts.contains(&fence)),
             "the node of attempt {fence} does not list it"
         );
+
         if self.has_reached(migration::USERS) && !mutants::is(Mutant::LoseUse) {
             self.count_usage(&attempt);
         }
         self.uncount_attempt(&attempt, context);
+
         if let Some(node) = self.nodes.get_mut(&attempt.node) {
             if !mutants::is(Mutant::LeakCapacity) {
                 node.free = node.free.plus(&attempt.resources);
@@ -283,6 +303,7 @@ impl State {
                 context.touch(IndexUpdate::Node(attempt.node));
             }
         }
+
         self.pass_to_borrowers(fence, &attempt);
         Some(attempt)
     }
@@ -297,8 +318,12 @@ impl State {
                 context.touch(IndexUpdate::Workspace(run.workspace));
             }
         }
+
         if let Some(pool) = self.pools.get(&self.find_host_pool(attempt, run)).map(|pool| &pool.settings) {
-            match self.run_quota.list_meters(pool).map(|meter| meter.scope().workspace.is_some()).min() {
+            // A quota that belongs to no workspace can hold back the runs of all of them.
+            let is_per_workspace =
+                self.run_quota.list_meters(pool).map(|meter| meter.scope().workspace.is_some());
+            match is_per_workspace.min() {
                 Some(true) => context.touch(IndexUpdate::Workspace(run.workspace)),
                 Some(false) => context.touch(IndexUpdate::Quota),
                 None => {}
@@ -321,17 +346,17 @@ impl State {
         if !is_over || self.waits_for_children(id, context) {
             return;
         }
-        let Some((run, ending)) = self.runs.get(id).and_then(|run| Some((run, run.elements.ending()?)))
-        else {
-            return;
-        };
+        let Some(run) = self.runs.get(id) else { return };
+        let Some(ending) = run.elements.ending() else { return };
         let pool = run.pool;
         let workspace = run.workspace;
         debug_assert_eq!(self.trees.open_children(id), 0, "{id} ends before its children");
+
         self.drop_dependencies(id);
         if let Some(workspace) = self.workspaces.get_mut(&workspace) {
             workspace.open -= 1;
         }
+
         context.changes.closed.push(id);
         self.runs.set_ended(id, Some(self.now));
         let records_end = self.has_reached(migration::LAST_ENDS);
@@ -341,6 +366,7 @@ impl State {
                 pool.last_end = self.now;
             }
         }
+
         self.notify_run_ended(id, ending, &context.changes.events);
         context.event(What::RunEnded { run: id, ending });
         self.drop_pool_if_empty(pool, context);

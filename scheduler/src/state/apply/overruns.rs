@@ -43,15 +43,18 @@ impl State {
 
     /// Starts the penalty of the owner of `attempt` if that is due, and returns whether it was.
     pub(super) fn record_overrun(&mut self, attempt: &Attempt, context: &mut ApplyContext<'_>) -> bool {
-        let Some(run) = self.run(attempt.slot.run).filter(|_| self.is_new_overrun(attempt, self.now)) else {
+        let Some(run) = self.run(attempt.slot.run) else { return false };
+        if !self.is_new_overrun(attempt, self.now) {
             return false;
-        };
+        }
         let key = build_key(run.pool, self.owner(attempt.slot.run));
+
         let expired = self.overruns.iter().filter(|(_, until)| **until <= self.now);
         for expired in Vec::from_iter(expired.map(|(key, _)| key)) {
             self.overruns.remove(&expired);
         }
         self.overruns.insert(key, self.now.after(PENALTY_PERIOD));
+
         let open = self.runs.iter().filter(|(_, run)| run.ended.is_none());
         let own = open.filter(|(id, run)| build_key(run.pool, self.owner(*id)) == key);
         for id in Vec::from_iter(own.map(|(id, _)| id)) {
@@ -62,9 +65,12 @@ impl State {
 
     /// Decides again whether the run `id` is backfilled by its time limit.
     pub(super) fn update_backfill_time(&mut self, id: RunId, context: &mut ApplyContext<'_>) {
-        let Some(run) = self.run(id).filter(|_| !self.overruns.is_empty()) else { return };
+        if self.overruns.is_empty() {
+            return;
+        }
+        let Some(run) = self.run(id) else { return };
         let penalty = self.find_overrun_penalty(run.pool, self.owner(id), self.now);
-        let time = penalty.and_then(|_| self.find_limit_beyond_estimate(id));
+        let time = if penalty.is_some() { self.find_limit_beyond_estimate(id) } else { None };
         if time != run.backfill_time() {
             self.change_extras(id, &|extras| extras.backfill_time = time, context);
         }

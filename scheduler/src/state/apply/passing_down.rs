@@ -20,16 +20,23 @@ fn has_failures(run: &Run) -> bool {
 impl State {
     /// Cancels all descendants, and returns the number of cancelled elements.
     pub(super) fn cancel_children(&mut self, id: RunId, context: &mut ApplyContext<'_>) -> u64 {
+        if mutants::is(Mutant::ShallowCancel) {
+            return 0;
+        }
         let goes_on = |run: &Run| run.ended.is_none() && !run.cancel_requested;
         let children = self.trees.children(id).filter(|child| self.runs.get(*child).is_some_and(goes_on));
-        let children: Vec<RunId> = children.filter(|_| !mutants::is(Mutant::ShallowCancel)).collect();
+        let children: Vec<RunId> = children.collect();
         children.into_iter().map(|child| self.cancel_elements(child, None, context)).sum()
     }
 
     /// Holds or releases all descendants. That includes those that have ended, since they may be retried.
     pub(super) fn hold_descendants(&mut self, id: RunId, held: bool, context: &mut ApplyContext<'_>) {
         self.trees.revise(Some(id), self.applied);
-        for child in self.descendants(id).into_iter().filter(|_| !mutants::is(Mutant::ShallowHold)) {
+        if mutants::is(Mutant::ShallowHold) {
+            return;
+        }
+
+        for child in self.descendants(id) {
             let Some(run) = self.runs.get_mut(child).filter(|run| run.elements.is_held() != held) else {
                 continue;
             };
@@ -55,12 +62,14 @@ impl State {
         let priority = run.priority;
         let team = Some(run.team().to_owned()).filter(|team| !team.is_empty());
         let changes_team = run.team() != previous_team;
+
         let mut pools = BTreeSet::new();
         for child in self.descendants(id) {
             let Some(run) = self.runs.get_mut(child).filter(|run| run.ending() != Some(Ending::Completed))
             else {
                 continue;
             };
+
             let mut settings = Vec::new();
             if priority != previous_priority && run.priority == previous_priority {
                 run.priority = priority;
@@ -71,11 +80,13 @@ impl State {
                 run.terms.get_or_insert_default().team = team.as_deref().map(Box::from);
                 settings.push(RunSetting::Team(team.clone()));
             }
+
             if !settings.is_empty() {
                 pools.insert(run.pool);
                 context.event(What::RunSet { run: child, settings });
             }
         }
+
         for pool in pools {
             context.touch(IndexUpdate::Order(pool));
         }
@@ -98,14 +109,18 @@ impl State {
         if self.trees.open_children(id) > 0 && self.runs.get(id).is_some_and(is_stopping) {
             return bad("its children are still stopping; retry it when it has ended".to_owned());
         }
+
+        // Check all descendants first, so that a refusal changes nothing.
         let is_whole = which.element.is_none() || self.has_steps(id);
-        let below = if is_whole { self.not_completed_below(id) } else { Vec::new() };
-        let failed = below.iter().filter_map(|run| self.runs.get(*run)).filter(|run| has_failures(run));
-        failed.clone().try_for_each(|run| self.check_pool_remains(run))?;
+        let descendants = if is_whole { self.not_completed_below(id) } else { Vec::new() };
+        let failed = descendants.iter().filter_map(|run| self.runs.get(*run)).filter(|run| has_failures(run));
+        for run in failed.clone() {
+            self.check_pool_remains(run)?;
+        }
         let has_failed = failed.count() > 0;
 
         self.check_retry_access(id)?;
-        for child in &below {
+        for child in &descendants {
             if self.runs.get(*child).is_some_and(|run| run.has_pool() && has_failures(run)) {
                 self.check_retry_access(*child)?;
             }
@@ -116,19 +131,10 @@ impl State {
             Ok(elements) => elements,
             Err(refusal) => return Err(refusal),
         };
-        // If the run is still ended at this point, only its descendants are retried, so reopen it for them.
-        let has_steps = self.has_steps(id);
-        let now = self.now;
-        if let Some(run) = self.runs.get_mut(id).filter(|run| run.ended.is_some()) {
-            // A sweep can complete despite failed trials, so discard its result.
-            if has_steps {
-                run.elements.reopen(Tries::default());
-                run.waits_since = now;
-            }
-            self.reopen(id);
-            context.event(What::Retried { run: id, element: has_steps.then_some(0) });
-        }
-        for child in below {
+
+        self.reopen_for_descendants(id, context);
+
+        for child in descendants {
             // A child whose prerequisite is still not met stays cancelled.
             if self.stopped_ancestors(child).next().is_some() {
                 continue;
@@ -142,8 +148,23 @@ impl State {
                 elements += self.retry_member(child, None, context).unwrap_or(0);
             }
         }
+
         self.close_if_over(id, context);
         Ok(Outcome::Touched { elements })
+    }
+
+    /// Reopens the run `id` if it is still ended after its own retry, because then only its descendants are retried.
+    fn reopen_for_descendants(&mut self, id: RunId, context: &mut ApplyContext<'_>) {
+        let has_steps = self.has_steps(id);
+        let Some(run) = self.runs.get_mut(id).filter(|run| run.ended.is_some()) else { return };
+
+        // A sweep can complete despite failed trials, so discard its result.
+        if has_steps {
+            run.elements.reopen(Tries::default());
+            run.waits_since = self.now;
+        }
+        self.reopen(id);
+        context.event(What::Retried { run: id, element: has_steps.then_some(0) });
     }
 
     /// Retries a trial that is waiting to be resumed. If that is refused, for example because its pool is gone, the trial
@@ -180,6 +201,7 @@ impl State {
         due.flat_map(|child| [child].into_iter().chain(self.not_completed_below(child))).collect()
     }
 
+    /// Retries one run of a tree, or drops it if it is only a placeholder. Returns the number of elements affected.
     fn retry_member(
         &mut self,
         id: RunId,
@@ -191,13 +213,16 @@ impl State {
             let has_failed = run.ending().is_some_and(|ending| ending != Ending::Completed);
             has_failed && (!run.has_pool() || is_provisional && run.ended.is_some())
         };
-        let Some(run) = self.runs.get(id).filter(is_placeholder).filter(|_| !self.has_steps(id)) else {
-            return self.retry_elements(id, element, context);
+        let run = match self.runs.get(id).filter(is_placeholder) {
+            Some(run) if !self.has_steps(id) => run,
+            _ => return self.retry_elements(id, element, context),
         };
+
         // A run that ended in this same entry may still be in the index, which could not locate it afterwards.
         if run.has_pool() && run.ended == Some(self.now) {
             context.touch(IndexUpdate::Order(run.pool));
         }
+
         // This stands for a step that could not be submitted, a stopped trial, or a step whose input is about to change.
         // Dropping it makes the driver submit the step again.
         self.trees.revise(self.trees.parent(id), self.applied);
@@ -211,9 +236,11 @@ impl State {
         run.cancel_requested = false;
         let workspace = run.workspace;
         let pool = run.pool;
+
         self.runs.set_ended(id, None);
         self.count_open_run(workspace, pool);
         self.wait_for_prerequisites(id);
+
         self.trees.set_open(id, true);
         self.trees.set_verdict(id, None);
         self.trees.revise(self.trees.parent(id), self.applied);

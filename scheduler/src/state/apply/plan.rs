@@ -58,15 +58,7 @@ impl State {
             PlanCommand::ReleaseNode { node, reason } => self.release_node(*node, *reason, context),
             PlanCommand::ForgetController { id } => self.forget_controller(*id, context),
             PlanCommand::Promote { runs } => self.promote(runs, context),
-            PlanCommand::RaiseVersion { to } => {
-                self.touch_gpu_nodes(context);
-                let had_offers = self.has_reached(migration::OFFERS);
-                let is_raised = self.raise_version(*to);
-                if !had_offers && self.has_reached(migration::OFFERS) {
-                    self.turn_fallbacks_into_offers(context);
-                }
-                is_raised
-            }
+            PlanCommand::RaiseVersion { to } => self.apply_version(*to, context),
             PlanCommand::Forget { runs } => self.forget(runs, context),
             PlanCommand::Vacate { node } => self.vacate(*node, context).is_some(),
             PlanCommand::Displace { by, victims, cause } => {
@@ -86,6 +78,17 @@ impl State {
         }
     }
 
+    /// Raises the machine version, and updates the nodes, pools and runs that its rules affect.
+    fn apply_version(&mut self, to: u32, context: &mut ApplyContext<'_>) -> bool {
+        self.touch_gpu_nodes(context);
+        let had_offers = self.has_reached(migration::OFFERS);
+        let is_raised = self.raise_version(to);
+        if !had_offers && self.has_reached(migration::OFFERS) {
+            self.turn_fallbacks_into_offers(context);
+        }
+        is_raised
+    }
+
     fn start(&mut self, slot: Slot, place: Place, context: &mut ApplyContext<'_>) -> Option<()> {
         let run = self.runs.get(slot.run).filter(|run| run.gang().is_none())?;
         let Some(ElementState::Waiting(_)) = run.elements.state(slot.element) else {
@@ -94,6 +97,7 @@ impl State {
         if run.startable() == 0 {
             return None;
         }
+
         let is_within_limits = || {
             self.workspaces.get(&run.workspace).is_some_and(|workspace| workspace.room() > 0)
                 && self.has_quota_in(&self.run_quota, slot.run, &[place])
@@ -102,6 +106,7 @@ impl State {
             return None;
         }
         self.capacity_after(slot.run, &place, None)?;
+
         let fence = self.place(slot, place, context)?;
         self.send_start(fence, context);
         Some(())
@@ -118,6 +123,7 @@ impl State {
         if quota.is_empty() || skips_check || places.iter().all(is_booked) {
             return true;
         }
+
         let host = places.first().and_then(|place| self.pool(self.node(place.node)?.pool));
         self.run(id).zip(host).is_none_or(|(run, pool)| {
             let holdings = self.list_holdings_at(id, pool, run.need, places);
@@ -135,6 +141,8 @@ impl State {
     ) -> Option<(Resources, Gpus)> {
         let run = self.runs.get(id)?;
         let node = self.nodes.get(&place.node)?;
+
+        // The run must be allowed on the node. A serverless run that is no gang may use the pools of all its offers.
         if node.pool != run.pool && (run.gang().is_some() || !self.is_offered_to(id, self.pool(node.pool)?)) {
             return None;
         }
@@ -144,22 +152,26 @@ impl State {
         if !self.admits_user(place.node, id) {
             return None;
         }
+
+        // The node and the chosen GPUs must be in service.
         if !node.is_ready() && !mutants::is(Mutant::StartAnywhere) {
             return None;
         }
-        let is_closed =
-            self.is_in_maintenance(place.node, self.wall) && !mutants::is(Mutant::IgnoreMaintenance);
-        if is_closed
-            || (self.gpus.contains(&place.node)
-                && !place.devices.is_subset(self.find_usable_gpus(place.node, id)))
+        if self.is_in_maintenance(place.node, self.wall) && !mutants::is(Mutant::IgnoreMaintenance) {
+            return None;
+        }
+        if self.gpus.contains(&place.node) && !place.devices.is_subset(self.find_usable_gpus(place.node, id))
         {
             return None;
         }
+
+        // The resources must be free, and an exclusive GPU must be wholly so.
         let (free, gpus) = before.unwrap_or((node.free, node.gpus));
         let exclusive = place.devices.intersection(self.find_exclusive_gpus(place.node));
         if exclusive.iter().any(|device| gpus.free().get(device) != Some(&Gpus::WHOLE)) {
             return None;
         }
+
         let need = run.need.on(node.capacity(self.pools.get(&node.pool)?));
         Some((free.minus(&need)?, gpus.minus(need.gpus()?, place.devices)?))
     }
@@ -177,6 +189,7 @@ impl State {
         let node = self.nodes.get(&place.node)?;
         let resources = run.need.on(node.capacity(self.pools.get(&node.pool)?));
         let fence = self.add_attempt(slot, place, resources, context)?;
+
         let node = self.nodes.get_mut(&place.node)?;
         node.free = free;
         if !mutants::is(Mutant::ShareDevices) {
@@ -200,19 +213,23 @@ impl State {
         let run = self.runs.get(slot.run)?;
         let pool = run.pool;
         let until = self.now.after(run.planned_time());
-        let stated_until = Some(self.now.after(run.expected_time())).filter(|stated| *stated != until);
+        let stated_end = self.now.after(run.expected_time());
+        let stated_until = if stated_end == until { None } else { Some(stated_end) };
+
         let fence = context.fence()?;
         debug_assert!(self.attempts.last().is_none_or(|(last, _)| last < fence), "fences must increase");
         debug_assert!(
             run.ended.is_none() && run.pending == 0,
             "{slot:?} has ended, or waits for another run"
         );
+
         let workspace = self.workspaces.get_mut(&run.workspace)?;
         workspace.running += 1;
         if workspace.room() == 0 {
             // The workspace has reached its limit, so its waiting runs no longer need their reservations.
             context.touch(IndexUpdate::Workspace(run.workspace));
         }
+
         for key in self.settings.of(slot.run).into_iter().flat_map(|settings| &settings.locality) {
             self.locality.add(*key, place.node);
         }
@@ -221,6 +238,8 @@ impl State {
         let host = node.pool;
         node.attempts.insert(fence);
         node.clears = node.clears.max(until);
+
+        // The run's wait ends here, including the one that a yield has caused.
         let run = self.runs.get_mut(slot.run)?;
         run.waits_since = self.now;
         if let Some(service) = run.terms.as_mut().map(|extras| &mut extras.service)
@@ -228,6 +247,7 @@ impl State {
         {
             service.setback = service.setback.after(self.now.since(yielded_at));
         }
+
         let tries = run.elements.place(slot.element, fence)?;
         let Place { node, devices } = place;
         let attempt = Attempt {
@@ -246,10 +266,12 @@ impl State {
             captured: None,
             stored: None,
         };
+
         self.add_use(&attempt);
         self.attempts.insert(fence, attempt);
         self.redeem_claim(slot.run, node);
         self.unpin_run(pool, slot.run);
+
         if until != Millis::NEVER {
             context.touch(IndexUpdate::End { pool: host, fence, before: Millis::NEVER });
         }
@@ -273,6 +295,7 @@ impl State {
         let run = self.runs.get(attempt.slot.run)?;
         let is_on_machine = self.machines.node(attempt.node).is_some();
         let survives = self.settings.of(attempt.slot.run).is_some_and(|settings| settings.survives_silence);
+
         Some(Assignment {
             fence,
             slot: attempt.slot,
@@ -301,19 +324,24 @@ impl State {
     fn request_nodes(&mut self, pool_id: PoolId, count: u32, context: &mut ApplyContext<'_>) -> Option<()> {
         let pool = self.pools.get(&pool_id)?;
         let max = pool.settings.max_instances;
-        let allowed = !pool.deleting
+        let is_allowed = !pool.deleting
             && self.drained_pools.get(&pool_id).is_none()
             && pool.nodes.checked_add(count).is_some_and(|nodes| nodes <= max)
             && self.affordable(pool_id, self.wall) >= count.into()
             && self.now >= self.retry_at(pool);
-        let account = pool.account();
-        let capacity = *pool.capacity();
-        let now = self.moment();
-        let skips_check = mutants::is(Mutant::SkipQuotaCheck) || mutants::is(Mutant::IgnoreQuota);
-        let vcpu = u64::from(capacity.vcpu);
-        if !allowed || (!skips_check && self.quota.room(&account, vcpu, now) < count.into()) {
+        if !is_allowed {
             return None;
         }
+
+        let account = pool.account();
+        let capacity = *pool.capacity();
+        let vcpu = u64::from(capacity.vcpu);
+        let now = self.moment();
+        let skips_check = mutants::is(Mutant::SkipQuotaCheck) || mutants::is(Mutant::IgnoreQuota);
+        if !skips_check && self.quota.room(&account, vcpu, now) < count.into() {
+            return None;
+        }
+
         for _ in 0..count {
             self.quota.grant(&account, vcpu, now);
             self.pools.get_mut(&pool_id)?.nodes += 1;
@@ -328,6 +356,8 @@ impl State {
         Some(())
     }
 
+    /// Releases an idle node. A spending limit or a stop of the cluster also takes a busy one, whose attempts get their
+    /// notice first. Returns `false` if the command no longer fits.
     fn release_node(&mut self, id: NodeId, reason: ReleaseReason, context: &mut ApplyContext<'_>) -> bool {
         if reason == ReleaseReason::Capped {
             // The limit may have been raised since this was planned.
@@ -342,6 +372,7 @@ impl State {
             }
             self.lose_attempts(id, requeue_reason::CAPPED, context);
         }
+
         if reason == ReleaseReason::Stopped {
             // The first command asks the attempts to stop. They are abandoned only if the planner repeats the command.
             if self.has_reached(migration::DRAIN_WITH_NOTICE)
@@ -354,12 +385,14 @@ impl State {
             }
             self.lose_attempts(id, "its node was stopped", context);
         }
+
         let Some(node) = self.nodes.get(&id) else {
             return false;
         };
         if !node.attempts.is_empty() || node.phase == NodePhase::Leaving {
             return false;
         }
+
         // A client may have drained the node since this was planned. A cordoned node is released only in these cases.
         let may_go =
             matches!(reason, ReleaseReason::Drained | ReleaseReason::Stopped | ReleaseReason::Capped)
@@ -369,26 +402,33 @@ impl State {
         if node.is_cordoned() && !may_go {
             return false;
         }
+
         if let ReleaseReason::Incomplete { run } = reason {
             let idle = self.now.since(node.since);
             let pool = self.pools.get(&node.pool);
             let cost_micros = pool.map_or(0, |pool| pool.settings.size.cost_micros(1, idle));
             self.blame_gang(id);
             context.event(What::Incomplete { run, node: id, idle_ms: idle.0, cost_micros });
-            let max_pause = if self.has_reached(migration::LONG_GANG_PAUSES) {
-                agreed::GANG_RETRY_MAX
-            } else {
-                migration::FORMER_GANG_RETRY_MAX
-            };
-            if let Some(run) = self.runs.get_mut(run) {
-                run.delay_gang(self.now, max_pause);
-            }
+            self.back_off_gang(run);
         }
+
         self.set_phase(id, NodePhase::Leaving, context);
         context.send(id, ToWorker::Leave);
         context.changes.release.push(id);
         self.record_node(id, NodeChange::Released { reason }, context);
         true
+    }
+
+    /// Delays the next request for the nodes of the gang `id`, which did not get all of them.
+    fn back_off_gang(&mut self, id: RunId) {
+        let max_pause = if self.has_reached(migration::LONG_GANG_PAUSES) {
+            agreed::GANG_RETRY_MAX
+        } else {
+            migration::FORMER_GANG_RETRY_MAX
+        };
+        if let Some(run) = self.runs.get_mut(id) {
+            run.delay_gang(self.now, max_pause);
+        }
     }
 
     /// Puts the runs on `node` on hold, as a monthly limit did in earlier machine versions.
@@ -409,13 +449,14 @@ impl State {
     fn request_stop_all(&mut self, id: NodeId, cause: StopCause, context: &mut ApplyContext<'_>) -> bool {
         let mut fences = self.fences_on(id);
         fences.retain(|fence| self.is_running(*fence));
+
         // The release of another node in this entry may have stopped a gang, whose members here need their grace period too.
         self.stop_attempts(&fences, &StopRequest::new(cause), context) > 0
             || context.changes.notified_nodes.contains(&id)
     }
 
     fn promote(&mut self, runs: &[RunId], context: &mut ApplyContext<'_>) -> bool {
-        let mut any = false;
+        let mut has_promoted = false;
         for id in runs {
             let now = self.now;
             let Some(run) = self.runs.get_mut(*id) else { continue };
@@ -423,14 +464,15 @@ impl State {
             if order.is_none_or(|order| run.rises_at(order) > now) {
                 continue;
             }
+
             run.band = run.band.higher();
             run.waits_since = now;
             let band = run.band;
             context.touch(IndexUpdate::Run(*id));
             context.event(What::Promoted { run: *id, band });
-            any = true;
+            has_promoted = true;
         }
-        any
+        has_promoted
     }
 
     fn forget(&mut self, runs: &[RunId], context: &mut ApplyContext<'_>) -> bool {
@@ -445,18 +487,19 @@ impl State {
         let mut runs: Vec<RunId> = due.into_iter().filter(|run| self.forget_run(*run)).collect();
         let below: Vec<RunId> = runs.iter().flat_map(|run| self.descendants(*run)).collect();
         runs.extend(below.into_iter().filter(|run| self.forget_run(*run)));
-        let any = !runs.is_empty();
-        if any {
-            let first = self.runs.iter().next().map_or(RunId(u64::MAX), |(run, _)| run);
-            self.settings.forget_before(first);
-            for run in &runs {
-                self.rentals.ledger.runs.remove(run);
-                self.guests.remove(run);
-                self.trees.unlink(*run);
-                context.touch(IndexUpdate::Run(*run));
-            }
-            context.event(What::Forgotten { runs });
+        if runs.is_empty() {
+            return false;
         }
-        any
+
+        let first = self.runs.iter().next().map_or(RunId(u64::MAX), |(run, _)| run);
+        self.settings.forget_before(first);
+        for run in &runs {
+            self.rentals.ledger.runs.remove(run);
+            self.guests.remove(run);
+            self.trees.unlink(*run);
+            context.touch(IndexUpdate::Run(*run));
+        }
+        context.event(What::Forgotten { runs });
+        true
     }
 }

@@ -40,12 +40,14 @@ impl State {
                 "only machines that join have names; remove `machines` from its partitions".to_owned();
             return Err(Refusal::BadPool { pool: name.to_owned(), reason });
         }
+
         let is_reordered = options.short_first != self.puts_short_first(id);
         if options.is_empty() {
             self.pool_options.remove(&id);
         } else {
             self.pool_options.insert(id, options.clone());
         }
+
         if is_reordered {
             self.rank_runs_again(id, context);
         }
@@ -77,12 +79,16 @@ impl State {
     pub(crate) fn find_limits_of(&self, id: RunId) -> Option<RunValues> {
         let run = self.run(id).filter(|run| self.pool_options.contains(&run.pool))?;
         let is_exempt = self.is_exempt(self.owner(id), self.workspace_name(run.workspace));
-        (self.has_reached(migration::HELD_LIMITS) && !is_exempt).then(|| self.find_rules_of(id).limits)
+        if !self.has_reached(migration::HELD_LIMITS) || is_exempt {
+            return None;
+        }
+        Some(self.find_rules_of(id).limits)
     }
 
     /// Returns the settings for the agent of an attempt, with the limits that only the agent can enforce.
     pub(super) fn build_attempt_settings(&self, id: RunId) -> AttemptSettings {
-        let (mut settings, limits) = (self.attempt_settings(id), self.find_limits_of(id).unwrap_or_default());
+        let limits = self.find_limits_of(id).unwrap_or_default();
+        let mut settings = self.attempt_settings(id);
         settings.preparation_limit = limits.time;
         settings.limits_idle_gpus = limits.on_idle_gpus.is_some();
         settings
@@ -90,12 +96,21 @@ impl State {
 
     /// Returns the longest grace period in `pool` under `rules`, or `None` if any is allowed.
     fn find_grace_bound(&self, pool: &Pool, RunRules { defaults, limits, .. }: &RunRules) -> Option<Millis> {
+        if !self.has_reached(migration::HELD_LIMITS) {
+            return None;
+        }
+        if limits.grace.is_some() {
+            return limits.grace;
+        }
+
+        // A pool with guarantees needs a bound even without a time limit, or owners would wait for their borrowers.
         let (min, max) = DEFAULT_GRACE_BOUND.into_inner();
-        let time = limits.time.or(self.run_quota.has_owners(&pool.settings).then_some(max));
-        limits
-            .grace
-            .or(time.map(|time| time.clamp(min, max).max(defaults.grace.unwrap_or_default())))
-            .filter(|_| self.has_reached(migration::HELD_LIMITS))
+        let time = match limits.time {
+            Some(time) => time,
+            None if self.run_quota.has_owners(&pool.settings) => max,
+            None => return None,
+        };
+        Some(time.clamp(min, max).max(defaults.grace.unwrap_or_default()))
     }
 
     /// Removes a deleted user from the `users` of all classes, partitions and teams, which must not be open to a namesake.
@@ -124,13 +139,17 @@ impl State {
         has_steps: bool,
     ) -> Option<String> {
         let class = self.settings(parent)?.class.clone()?;
-        let has_class = || {
-            let is_serverless = child.pool.is_none() && child.scheduling.serverless.is_some();
-            let pool =
-                self.resolve_pool(self.run(parent)?.workspace, child).ok().filter(|_| !is_serverless)?;
-            self.pool_options.get(&pool)?.classes.get(&class)
-        };
-        (has_steps || has_class().is_some()).then_some(class)
+        if has_steps {
+            return Some(class);
+        }
+        let is_serverless = child.pool.is_none() && child.scheduling.serverless.is_some();
+        if is_serverless {
+            return None;
+        }
+
+        let pool = self.resolve_pool(self.run(parent)?.workspace, child).ok()?;
+        let has_class = self.pool_options.get(&pool)?.classes.contains_key(&class);
+        has_class.then_some(class)
     }
 
     /// Returns whether a [`principal`] is exempt from the limits of the pools in a workspace.
@@ -162,16 +181,20 @@ impl State {
     fn impose_selected_rules(&self, id: PoolId, submit: &mut Submit) -> Option<String> {
         let pool = self.pool(id)?;
         let refuse = |reason: String| Some(format!("pool {} {reason}", pool.settings.name));
+
+        // The job's class must exist.
         submit.settings.class = self.select_job_rules(id, submit).class.map(str::to_owned);
         let classes = self.pool_options.get(&id).into_iter().flat_map(|options| options.classes.keys());
-        if let Some(class) =
-            submit.settings.class.as_ref().filter(|class| classes.clone().all(|known| known != *class))
+        if let Some(class) = &submit.settings.class
+            && classes.clone().all(|known| known != class)
         {
             let known = classes.map(String::as_str).collect::<Vec<_>>().join(", ");
             let advice =
                 if known.is_empty() { "remove `class`".into() } else { format!("choose one of {known}") };
             return refuse(format!("has no class {class}; {advice}"));
         }
+
+        // Its owner must have access to that class and partition.
         let owner = submit.settings.owner.as_deref().unwrap_or(SERVER_USER);
         let is_exempt = self.is_exempt(owner, &submit.workspace);
         let selector = self.select_job_rules(id, submit);
@@ -183,11 +206,12 @@ impl State {
         if let Err(AccessDenial::Class(reason)) = self.check_queue_access(entry) {
             return Some(reason);
         }
+
         let rules = self.find_selected_rules(id, selector);
         if let Some(reason) = apply_rules(&rules, pool.capacity(), submit, is_exempt) {
             return Some(format!("{} {reason}", describe_place(pool, self.select_job_rules(id, submit))));
         }
-        if let Some(bound) = self.find_grace_bound(pool, &rules).filter(|_| !is_exempt) {
+        if !is_exempt && let Some(bound) = self.find_grace_bound(pool, &rules) {
             submit.grace = submit.grace.min(bound);
         }
         refuse(self.describe_stranding(id, pool, submit.need)?)
@@ -200,7 +224,11 @@ impl State {
         let Need::Part(part @ Resources { gpu_milli: 0, .. }) = need else { return None };
         let sizes = pool.sizes.as_ref().map_or(vec![pool.capacity()], |sizes| sizes.keys().collect());
         let spare = sizes.into_iter().map(|size| find_spare_capacity(size, &share));
-        let max = spare.clone().max().filter(|_| !spare.clone().any(|spare| spare.fits(&part)))?;
+        if spare.clone().any(|spare| spare.fits(&part)) {
+            return None;
+        }
+
+        let max = spare.max()?;
         Some(format!(
             "keeps {share} for each GPU, which leaves runs without GPUs at most {max} of a node, and it asks for {part}; \
              ask for less, or choose another pool"
@@ -216,7 +244,10 @@ impl State {
 
     /// Returns the accounts that a job would be charged to in the pool `id`, or `None` if there is no run quota.
     pub(crate) fn find_job_subject<'a>(&'a self, id: PoolId, submit: &'a Submit) -> Option<QuotaSubject<'a>> {
-        let pool = self.pool(id).filter(|_| !self.run_quota.is_empty())?;
+        if self.run_quota.is_empty() {
+            return None;
+        }
+        let pool = self.pool(id)?;
         let selector = self.select_job_rules(id, submit);
         Some(QuotaSubject {
             pool: &pool.settings,
@@ -232,26 +263,32 @@ impl State {
     pub fn count_queue_room(&self, parent: RunId, submit: &Submit) -> Option<u64> {
         let above = self.run(parent)?;
         let is_serverless = submit.pool.is_none() && submit.scheduling.serverless.is_some();
-        let pool = self.resolve_pool(above.workspace, submit).ok().filter(|_| !is_serverless)?;
+        if is_serverless {
+            return None;
+        }
+        let pool = self.resolve_pool(above.workspace, submit).ok()?;
+
+        // Charge the trial as its submission would, with what it inherits from the sweep.
         let inherited = self.find_inherited_class(parent, submit, false);
         let partitions = self.list_inherited_partitions(parent, submit, false);
         let mut subject = self.find_job_subject(pool, submit)?;
         subject.user = principal::user_of(self.owner(parent));
-        if let (None, Some(first)) = (&submit.settings.partitions, partitions.first()) {
+        if submit.settings.partitions.is_none()
+            && let Some(first) = partitions.first()
+        {
             subject.partition = first;
         }
         if submit.scheduling.team.is_none() && !above.team().is_empty() {
             subject.team = above.team();
         }
+
         let default =
             self.pool_options.get(&pool).and_then(|own| own.find_default_class(subject.team, subject.user));
         subject.class =
             submit.settings.class.as_deref().or(inherited.as_deref()).or(default).unwrap_or_default();
-        Some(self.run_quota.count_allowed(
-            &subject,
-            &[Holding { queued: 1, ..Holding::default() }],
-            self.moment(),
-        ))
+
+        let one_trial = Holding { queued: 1, ..Holding::default() };
+        Some(self.run_quota.count_allowed(&subject, &[one_trial], self.moment()))
     }
 
     /// Refuses to queue `count` more elements of a run beyond a limit on queued runs.
@@ -264,7 +301,8 @@ impl State {
         let holding = Holding { queued: count.into(), ..Holding::default() };
         for obstacle in self.run_quota.list_obstacles(subject, &[holding], self.moment()) {
             if let QuotaCause::Limit(limit) = obstacle.cause {
-                let (key, used) = (obstacle.key, obstacle.used);
+                let key = obstacle.key;
+                let used = obstacle.used;
                 let reason = format!(
                     "the limit on {key} is {limit}, with {used} queued now and {count} more here; submit fewer, wait until \
                      some have started, or cancel some"
@@ -283,6 +321,7 @@ impl State {
         changes: &[RunSetting],
         user: &str,
     ) -> Result<(), Refusal> {
+        // Collect the changed values that limits apply to.
         let mut values = RunValues::default();
         let mut team = None;
         for change in changes {
@@ -295,6 +334,7 @@ impl State {
                 _ => {}
             }
         }
+
         let descendants = self.descendants(id).into_iter();
         let open = descendants.filter(|child| self.run(*child).is_some_and(|run| run.ended.is_none()));
         for id in [id].into_iter().chain(open) {
@@ -309,13 +349,13 @@ impl State {
             }
 
             // A guest keeps the change when it returns, and its return is never checked.
-            let home = self.home_pool(id).filter(|_| self.has_reached(migration::HELD_LIMITS));
+            let home = if self.has_reached(migration::HELD_LIMITS) { self.home_pool(id) } else { None };
             let home_class = self.find_home_terms(id).map_or(own.class, |terms| terms.class.as_deref());
             let at_home = home.map(|home| (home, RuleSelector { class: home_class, ..own }));
             for (pool_id, selector) in [(run.pool, own)].into_iter().chain(at_home) {
-                if let Some(pool) = self.pool(pool_id)
-                    && let Some(reason) =
-                        self.find_selected_rules(pool_id, selector).limits.describe_violation(values)
+                let Some(pool) = self.pool(pool_id) else { continue };
+                let limits = self.find_selected_rules(pool_id, selector).limits;
+                if let Some(reason) = limits.describe_violation(values)
                     && !self.is_exempt(user, &pool.settings.workspace)
                 {
                     let reason = format!("{} {reason}", describe_place(pool, selector));
@@ -337,12 +377,14 @@ impl State {
         let Some(run) = self.run(id) else { return Ok(()) };
         let home = self.home_pool(id).unwrap_or(run.pool);
         let Some((pool, options)) = self.pool(home).zip(self.pool_options.get(&home)) else { return Ok(()) };
+
         let entry = QueueEntry { rules: Some((home, selector)), ..self.start_entry_of(id) };
         self.check_queue_access(entry).map_err(|denial| denial.into_refusal(&run.name))?;
         if options.team_rules.is_empty() {
             return Ok(());
         }
 
+        // The whole run must be within the limits of the new team.
         let time = self.settings(id).and_then(JobSettings::find_time_limit);
         let mut values = RunValues::of_run(run.need, run.priority, run.is_protected(), time);
         values.nodes = Some(run.members());
@@ -358,8 +400,10 @@ impl State {
     /// Returns the highest priority that the owner of a run may give it, or `None` if there is no limit.
     pub(crate) fn find_max_priority(&self, id: RunId) -> Option<u8> {
         let run = self.run(id)?;
-        let max = self.find_rules_of(id).limits.priority;
-        max.filter(|_| !self.is_exempt(self.owner(id), self.workspace_name(run.workspace)))
+        if self.is_exempt(self.owner(id), self.workspace_name(run.workspace)) {
+            return None;
+        }
+        self.find_rules_of(id).limits.priority
     }
 
     /// Returns whether the limits of the pool `to` allow the run `id` to move there. A run may always return to its
@@ -372,6 +416,7 @@ impl State {
         if !self.pool_options.contains(&to) || self.home_pool(id) == Some(to) {
             return true;
         }
+
         let settings = self.settings(id);
         let time = settings.and_then(JobSettings::find_time_limit);
         let values = RunValues::of_run(run.need, run.priority, run.is_protected(), time);
@@ -390,8 +435,11 @@ impl State {
             // A fallback's defaults must not replace what the job states.
             return stated;
         }
+
         let mut kept = StatedSettings::default();
-        kept.time_limit = stated.time_limit.filter(|_| may_move || !self.pool_options.is_empty());
+        if may_move || !self.pool_options.is_empty() {
+            kept.time_limit = stated.time_limit;
+        }
         kept
     }
 }

@@ -33,11 +33,11 @@ impl State {
         context: &mut ApplyContext<'_>,
     ) -> CommandReply {
         match command {
-            RentalCommand::SetAccount { account, terms: config, cluster, key } => {
+            RentalCommand::SetAccount { account, terms, cluster, key } => {
                 check_name("provider", account)?;
                 check_name("id of the cluster", cluster)?;
                 self.secrets.set_key(key)?;
-                self.set_account(account, config, cluster, context);
+                self.set_account(account, terms, cluster, context);
             }
             RentalCommand::SetProblem { account, problem } => {
                 if let Some(account) = self.rentals.accounts.get_mut(account) {
@@ -49,35 +49,14 @@ impl State {
             RentalCommand::ImportQuota { account, limits, is_refresh } => {
                 self.import_quota(account, limits, *is_refresh, context)?;
             }
-            RentalCommand::ApplyPool { settings, terms: config } => {
-                self.apply_rented_pool(settings, config, context)?
+            RentalCommand::ApplyPool { settings, terms } => {
+                self.apply_rented_pool(settings, terms, context)?
             }
-            RentalCommand::SetPrice { pool, price } => {
-                if let Some(known) =
-                    self.pools.get_mut(pool).filter(|_| self.rentals.pools.get(pool).is_some())
-                {
-                    known.settings.size.hourly_price_micros = *price;
-                    if let Some(offer) = known.offer.as_ref().and_then(|held| self.offers.get_mut(&held.id)) {
-                        offer.size.hourly_price_micros = *price;
-                    }
-                    context.touch(IndexUpdate::Pool(*pool));
-                    self.reprice_vms(*pool, context);
-                }
-            }
+            RentalCommand::SetPrice { pool, price } => self.set_price(*pool, *price, context),
             RentalCommand::SetDedicatedPrice { pool, price } => self.set_dedicated_price(*pool, Some(*price)),
             RentalCommand::Join { node, key, labels } => return self.join_vm(*node, *key, labels),
             RentalCommand::RenewImage { pool, withdrawn, image } => {
-                if let Some(known) = self.rentals.pools.get_mut(pool)
-                    && known.image() == withdrawn
-                {
-                    known.terms.image.clone_from(image);
-                    // There is no older image to return to, and the failures were those of the withdrawn one.
-                    known.proven_image = None;
-                    known.image_failure = None;
-                    known.failed_boots = 0;
-                    context.touch(IndexUpdate::Pool(*pool));
-                    self.set_missing_tools(*pool, BuildTools::NONE, context);
-                }
+                self.renew_image(*pool, withdrawn, image, context)
             }
             RentalCommand::Forget { node } => {
                 let is_released = self.nodes.get(node).is_some_and(|node| node.phase == NodePhase::Leaving);
@@ -90,22 +69,55 @@ impl State {
         Ok(Outcome::Done)
     }
 
+    fn set_price(&mut self, id: PoolId, price: u64, context: &mut ApplyContext<'_>) {
+        let Some(pool) = self.pools.get_mut(&id) else { return };
+        if self.rentals.pools.get(&id).is_none() {
+            return;
+        }
+
+        pool.settings.size.hourly_price_micros = price;
+        if let Some(offer) = pool.offer.as_ref().and_then(|held| self.offers.get_mut(&held.id)) {
+            offer.size.hourly_price_micros = price;
+        }
+        context.touch(IndexUpdate::Pool(id));
+        self.reprice_vms(id, context);
+    }
+
+    /// Gives the pool `id` a new `image`, if it still uses the one that the cloud has `withdrawn`.
+    fn renew_image(&mut self, id: PoolId, withdrawn: &str, image: &str, context: &mut ApplyContext<'_>) {
+        let Some(pool) = self.rentals.pools.get_mut(&id).filter(|pool| pool.image() == withdrawn) else {
+            return;
+        };
+        image.clone_into(&mut pool.terms.image);
+
+        // There is no older image to return to, and the failures were those of the withdrawn one.
+        pool.proven_image = None;
+        pool.image_failure = None;
+        pool.failed_boots = 0;
+        context.touch(IndexUpdate::Pool(id));
+        self.set_missing_tools(id, BuildTools::NONE, context);
+    }
+
     fn set_account(
         &mut self,
         name: &str,
-        config: &AccountTerms,
+        terms: &AccountTerms,
         cluster: &str,
         context: &mut ApplyContext<'_>,
     ) {
         if self.rentals.cluster.is_empty() {
             self.rentals.cluster = cluster.to_owned();
         }
-        self.change_idle_times(name, config.serverless, context);
+        self.change_idle_times(name, terms.serverless, context);
+
+        // An account keeps its location while it has VMs there.
         let account = self.rentals.accounts.entry(name.to_owned()).or_default();
-        let location = if account.meter.vms > 0 { &account.terms.location } else { &config.location }.clone();
-        account.terms = AccountTerms { location, ..config.clone() };
+        let location = if account.meter.vms > 0 { &account.terms.location } else { &terms.location }.clone();
+        account.terms = AccountTerms { location, ..terms.clone() };
+
         for pool in Vec::from_iter(self.rentals.pools.iter().map(|(pool, _)| pool)) {
             context.touch(IndexUpdate::Pool(pool));
+
             // The account's settings choose the image of serverless pools.
             self.set_missing_tools(pool, BuildTools::NONE, context);
         }
@@ -128,25 +140,34 @@ impl State {
         self.resolve_account(name)?;
         let mut account = self.rentals.account(name).cloned().unwrap_or_default();
         let before = std::mem::replace(&mut account.imported, Arc::new(limits.to_vec()));
+
+        // Check all quotas before setting the first.
         let mut wanted = Vec::new();
-        for CloudLimit { family, tier, vcpu } in
-            limits.iter().filter(|limit| !is_refresh || !before.contains(limit))
-        {
+        let changed = limits.iter().filter(|limit| !is_refresh || !before.contains(limit));
+        for CloudLimit { family, tier, vcpu } in changed {
             let key = QuotaKey::new(name.to_owned(), *tier).with_family(family.clone());
             let known = self.quota.allowance(&key);
-            let last =
-                before.iter().find(|last| (&last.family, last.tier) == (family, *tier)).map(|last| last.vcpu);
+
+            // If the present quota is the last imported one, the operator's own is the one that this has replaced.
+            let last = before.iter().find(|last| last.family == *family && last.tier == *tier);
+            let is_imported = known.is_some_and(|known| known.most() == last.map(|last| last.vcpu));
             let replaced = account.replaced.remove(&key);
-            let own = if known.is_some_and(|known| known.most() == last) { replaced } else { known };
+            let own = if is_imported { replaced } else { known };
+
+            // The lower limit applies. An overridden one of the operator's is kept, in case the cloud raises its own.
             let of_cloud =
                 Allowance { budget: known.and_then(|known| known.budget), ..Allowance::limited(*vcpu) };
             let allowance = own.filter(|own| own.most().is_some_and(|max| max < *vcpu)).unwrap_or(of_cloud);
-            account
-                .replaced
-                .extend(own.filter(|own| own.most() >= Some(*vcpu)).map(|own| (key.clone(), own)));
+            if let Some(own) = own
+                && own.most() >= Some(*vcpu)
+            {
+                account.replaced.insert(key.clone(), own);
+            }
+
             quota::check(&key, Some(&allowance))?;
             wanted.push((key, allowance));
         }
+
         for (key, allowance) in wanted {
             self.set_quota(&key, Some(allowance), context)?;
         }
@@ -157,7 +178,7 @@ impl State {
     fn apply_rented_pool(
         &mut self,
         settings: &PoolSettings,
-        config: &RentalTerms,
+        terms: &RentalTerms,
         context: &mut ApplyContext<'_>,
     ) -> Result<(), Refusal> {
         let bad = |reason: String| Err(Refusal::BadPool { pool: settings.name.clone(), reason });
@@ -166,9 +187,11 @@ impl State {
         if find(self).is_some_and(|id| self.rentals.pool(id).is_none()) {
             return bad("it exists with another provider; choose another name".into());
         }
+
+        // The spending limits of the pool and of its account must be enforceable, and allow one VM.
         let size = &settings.size.name;
         let price = settings.size.hourly_price_micros;
-        let limits = [config.limits, self.resolve_account(&settings.region)?.limits];
+        let limits = [terms.limits, self.resolve_account(&settings.region)?.limits];
         if price == 0 && limits.iter().any(|limits| limits.any()) {
             return bad(format!(
                 "a limit in money applies, but {size} has no {} price; add one to the provider's `prices` file",
@@ -181,23 +204,24 @@ impl State {
                 "one {size} costs ${price:.4} an hour, which is more than `max_hourly_cost` allows"
             ));
         }
+
         let has_same_vms = find(self).and_then(|id| self.pool(id)).is_some_and(|known| {
             known.settings.size.name == settings.size.name && known.settings.tier == settings.tier
         });
         self.apply_pool(settings, context)?;
-        if let Some(id) = find(self) {
-            let known = self.rentals.pool(id).cloned();
-            let known = known.unwrap_or_else(|| RentedPool {
-                meter: self.previous_meter(settings),
-                ..RentedPool::default()
-            });
-            // Users apply a pool again after fixing a problem, so forget its failures.
-            let pool = RentedPool { terms: config.clone(), image_failure: None, failed_boots: 0, ..known };
-            self.rentals.pools.insert(id, pool);
-            self.reprice_vms(id, context);
-            if !has_same_vms {
-                self.set_dedicated_price(id, None);
-            }
+        let Some(id) = find(self) else { return Ok(()) };
+
+        // Users apply a pool again after fixing a problem, so forget its failures.
+        let known = match self.rentals.pool(id) {
+            Some(known) => known.clone(),
+            None => RentedPool { meter: self.previous_meter(settings), ..RentedPool::default() },
+        };
+        let pool = RentedPool { terms: terms.clone(), image_failure: None, failed_boots: 0, ..known };
+        self.rentals.pools.insert(id, pool);
+
+        self.reprice_vms(id, context);
+        if !has_same_vms {
+            self.set_dedicated_price(id, None);
         }
         Ok(())
     }
@@ -222,8 +246,10 @@ impl State {
             }
             self.bill(id);
             let vm = self.rentals.vms.get_mut(&id)?;
-            let (old, is_billed) = (std::mem::replace(&mut vm.price, new), vm.is_billed());
+            let old = std::mem::replace(&mut vm.price, new);
+            let is_billed = vm.is_billed();
             self.meter(pool, |meter| meter.reprice([old, new], is_billed, wall));
+
             // Other pools of the account may have room under its hourly limit now.
             context.touch(IndexUpdate::Quota);
         }
@@ -290,6 +316,7 @@ impl State {
         let wall = self.wall;
         let bills_elapsed_time = self.has_reached(migration::BILLED_TIME);
         let vm = self.rentals.vms.get_mut(&id).filter(|vm| vm.billed_until.is_none())?;
+
         let from = if bills_elapsed_time {
             wall.before(ago.min(self.now.since(node.requested)))
         } else {
@@ -302,11 +329,13 @@ impl State {
 
     /// Ends the cost of the VM of the node `id` at the time `ago`. What the ledger has already stays in it.
     pub(super) fn end_billing(&mut self, id: NodeId, ago: Millis) -> Option<()> {
-        let (pool, wall) = (self.nodes.get(&id)?.pool, self.wall);
+        let pool = self.nodes.get(&id)?.pool;
+        let wall = self.wall;
         self.bill_until(id, wall.before(ago));
         let vm = self.rentals.vms.get_mut(&id).filter(|vm| vm.is_billed())?;
         vm.notes.has_ended = true;
-        let (price, until) = (vm.price, vm.billed_until?);
+        let price = vm.price;
+        let until = vm.billed_until?;
         self.meter(pool, |meter| meter.stop(price, until, wall))
     }
 
@@ -328,12 +357,16 @@ impl State {
         let vm = self.rentals.vms.get(&id).filter(|vm| vm.billed_until.is_some())?;
         let node = self.nodes.get(&id)?;
         let pool = self.rentals.pools.get_mut(&node.pool)?;
+
+        // A new image that is on trial gets the blame. Otherwise all VMs that were requested together count as one
+        // round.
         if pool.tries_image() && vm.image == pool.terms.image {
             pool.image_failure = Some(reason.to_owned());
         } else if node.requested >= pool.failed_at {
             pool.failed_boots += 1;
             pool.failed_at = self.now;
         }
+
         let doublings = pool.failed_boots.checked_sub(FAILED_BOOTS)?.min(16);
         let pause = Millis(agreed::BOOT_RETRY_MAX.0 << doublings).min(LONGEST_PAUSE);
         self.pools.get_mut(&node.pool)?.retry_at = self.now.after(pause);

@@ -40,7 +40,10 @@ fn right_for_token(token: Option<&JoinToken>) -> Right<'_> {
 /// A run quota only divides the pools of one workspace, but the quota for the region of static pools has always
 /// belonged to the cluster.
 fn find_managing_workspace(key: &RunQuotaKey) -> Option<&str> {
-    key.scope.workspace.as_deref().filter(|_| key.to_machines_key().is_none())
+    if key.to_machines_key().is_some() {
+        return None;
+    }
+    key.scope.workspace.as_deref()
 }
 
 /// Returns the workspace of the pool that a command changes, or `None` if it concerns an account of the cluster.
@@ -52,6 +55,8 @@ impl State {
     /// Refuses `request` if the user does not have the required role, or if what it changes belongs to another user.
     pub(super) fn check_right(&self, request: &UserRequest) -> Result<(), Refusal> {
         let user = request.by.user.as_str();
+
+        // These commands have rules of their own, most of them for what users do on their own behalf.
         if let ClientCommand::ChangeUser(change) = &request.command {
             return self.check_user_change(user, change);
         }
@@ -61,7 +66,8 @@ impl State {
             let workspace = Some(change.workspace.as_str());
             return self.check_role(user, Right { role: AccessRole::Contributor, workspace, own_run: None });
         }
-        if matches!(&request.command, ClientCommand::Webhook(command) if command.find_subscriber() == Some(user))
+        if let ClientCommand::Webhook(command) = &request.command
+            && command.find_subscriber() == Some(user)
         {
             return Ok(());
         }
@@ -74,6 +80,8 @@ impl State {
             let workspace = Some(command.key().0);
             return self.check_role(user, Right { role: AccessRole::Contributor, workspace, own_run: None });
         }
+
+        // Every other command needs its role, and a run's new team must be open to the user.
         if let Some(right) = self.required_right(&request.command) {
             self.check_role(user, right)?;
         }
@@ -84,6 +92,8 @@ impl State {
                 }
             }
         }
+
+        // Shared secrets and assets may have an owner.
         if !self.has_reached(migration::OWNERS) {
             return Ok(());
         }
@@ -160,18 +170,18 @@ impl State {
     /// A command inside a run gets all rights of the run's Unix user on that machine, and these reach beyond the
     /// workspace.
     fn check_unix_user_access(&self, user: &str, workspace: &str, run: &str) -> Result<(), Refusal> {
-        let found = self.find_run(workspace, run).map(|(id, _)| (id, self.owner(id)));
-        let others = found
-            .filter(|(id, owner)| !principal::covers(user, owner) && self.has_unix_user(owner, Some(*id)));
-        let others = others.map(|(_, owner)| owner);
+        let Some((id, _)) = self.find_run(workspace, run) else { return Ok(()) };
+        let owner = self.owner(id);
+        if principal::covers(user, owner) || !self.has_unix_user(owner, Some(id)) {
+            return Ok(());
+        }
+
         // A user who may not enter any run here gets the refusal about the missing role instead.
         let may_enter_own_runs = self.users.role(user, Some(workspace)) >= Some(AccessRole::Contributor);
-        match others {
-            Some(owner) if may_enter_own_runs && self.users.role(user, None) < Some(AccessRole::Operator) => {
-                Err(Refusal::NotYoursToEnter { run: run.to_owned(), owner: owner.to_owned() })
-            }
-            _ => Ok(()),
+        if may_enter_own_runs && self.users.role(user, None) < Some(AccessRole::Operator) {
+            return Err(Refusal::NotYoursToEnter { run: run.to_owned(), owner: owner.to_owned() });
         }
+        Ok(())
     }
 
     /// Returns `true` if the attempts of `owner` execute as a separate Unix user. `run` restricts the check to one run.
@@ -191,6 +201,7 @@ impl State {
     /// Refuses a change to another user's account, unless the requester owns all workspaces that it affects.
     fn check_user_change(&self, user: &str, change: &UserChange) -> Result<(), Refusal> {
         let owns = |scope: Option<&str>| self.users.check_owns(user, scope);
+
         match change {
             // The new token grants a Unix user's rights on all machines, so only an owner of the cluster may issue it.
             UserChange::Add { name, .. } | UserChange::SetToken { name, .. }
@@ -248,6 +259,7 @@ impl State {
         let cluster = |role| Right { role, workspace: None, own_run: None };
         let run = |workspace, run| Right { own_run: Some(run), ..within(AccessRole::Operator, workspace) };
         let operator = |workspace| Right { workspace, ..cluster(AccessRole::Operator) };
+
         Some(match command {
             ClientCommand::Submit(job) | ClientCommand::BareSubmit(job) => contributor(&job.workspace),
             ClientCommand::Cancel(which) | ClientCommand::Retry(which) => run(&which.workspace, &which.run),

@@ -28,6 +28,7 @@ impl State {
             Some(run) if run.ended.is_none() => run.elements.set_held(held),
             _ => return Err(Refusal::AlreadyEnded(name.to_owned())),
         }
+
         context.touch(IndexUpdate::Run(id));
         context.event(What::Held { run: id, held });
         self.hold_descendants(id, held, context);
@@ -45,7 +46,9 @@ impl State {
         if settings.iter().any(|setting| matches!(setting, RunSetting::Repair(_))) {
             return self.repair_run(id, settings, context);
         }
-        if let Some(user) = context.user().filter(|_| !self.pool_options.is_empty()) {
+        if let Some(user) = context.user()
+            && !self.pool_options.is_empty()
+        {
             self.check_changed_limits(id, settings, user)?;
         }
         self.change_run_settings(id, name, settings, context)
@@ -67,9 +70,12 @@ impl State {
             return Err(Refusal::AlreadyEnded(name.to_owned()));
         };
         check_changeable(run, settings)?;
+
         let previous_priority = run.priority;
         let previous_team = run.team().to_owned();
         let previous_time = run.expected_time();
+
+        // Change a copy, so that a refusal leaves the run as it was.
         let mut priority = run.priority;
         let mut time_limit = None;
         let mut extras = run.terms.as_deref().cloned().unwrap_or_default();
@@ -85,12 +91,15 @@ impl State {
             }
         }
         check_change(run, &extras)?;
+
         context.touch(IndexUpdate::Settings(id, run.demand()));
         if priority != run.priority {
             run.priority = priority;
             run.band = Band::of(priority);
         }
-        run.terms = (extras != RunExtras::default()).then(|| Box::new(extras));
+        run.terms = if extras == RunExtras::default() { None } else { Some(Box::new(extras)) };
+
+        // Agents enforce the time limit, so those with running attempts must learn of it.
         if let Some(limit) = time_limit {
             self.settings.change(id, |settings| settings.attempts.time_limit = Some(limit));
             for (_, fence) in run.elements.placed() {
@@ -99,6 +108,8 @@ impl State {
                 }
             }
         }
+
+        // Update everything that depends on the changed settings.
         let has_new_time =
             run.expected_time() != previous_time || (time_limit.is_some() && run.backfill_time().is_some());
         let names_team = settings.iter().any(|setting| matches!(setting, RunSetting::Team(Some(_))));
@@ -106,6 +117,7 @@ impl State {
         if was_inherited || self.run(id).is_some_and(|run| run.team() != previous_team) {
             self.record_team_change(id);
         }
+
         self.require_agents_to_resume(id, settings);
         self.change_kept_files(id, settings);
         self.change_home_terms(id, settings);
@@ -114,6 +126,7 @@ impl State {
         if has_new_time && self.has_reached(migration::UPDATED_ENDS) {
             self.update_expected_ends(id, context);
         }
+
         context.event(What::RunSet { run: id, settings: settings.to_vec() });
         self.set_descendants(id, previous_priority, &previous_team, context);
         Ok(Outcome::Done)
@@ -170,6 +183,7 @@ impl State {
             let reason = format!("it is part of run {}; delete that run, with all its children", root.name);
             return Err(Refusal::BadRun { run: name.to_owned(), reason });
         }
+
         // A run that depends on this run may still need to read its outputs.
         let successors =
             self.descendants(id).into_iter().chain([id]).flat_map(|run| self.runs.successors(run));
@@ -177,6 +191,7 @@ impl State {
         if let Some((_, by)) = newest_open {
             return Err(Refusal::StillNeeded { run: name.to_owned(), by: by.name.to_string() });
         }
+
         // A run that ended in this same entry may still be in the index, which could not locate it after the deletion.
         // Rebuild the affected queues.
         if self.runs.get(id).is_some_and(|run| run.ended == Some(self.now)) {
@@ -186,6 +201,7 @@ impl State {
                 context.touch(IndexUpdate::Order(pool));
             }
         }
+
         self.forget_runs(vec![id], context);
         Ok(Outcome::Done)
     }

@@ -51,6 +51,7 @@ impl State {
             lists.push(&derived);
         }
 
+        // Collect the sizes that can hold the run.
         let team = submit.scheduling.team.as_deref().and_then(|team| self.find_renting_team(workspace, team));
         let mut sizes = Vec::new();
         for list in lists {
@@ -64,14 +65,17 @@ impl State {
         }
         check_limit("the number of offers", (self.offers.len() + sizes.len()) as u64, agreed::OFFERS as u64)?;
 
+        // Move the best size of the requested tier to the front: one within the quota, with a known price, and the
+        // cheapest.
         let rank = |(list, size): &(&Serverless, &VmSize)| {
             let price = size.hourly_price_micros;
             (self.exceeds_quota(submit, team, list, size), price == 0, price)
         };
-        let first =
-            (0..sizes.len()).filter(|at| sizes[*at].0.tier == tier).min_by_key(|at| rank(&sizes[*at]));
         let refusal = || Refusal::NoSize { need: submit.need.to_string(), tier };
-        sizes[..=first.ok_or_else(refusal)?].rotate_right(1);
+        let in_tier = (0..sizes.len()).filter(|at| sizes[*at].0.tier == tier);
+        let best = in_tier.min_by_key(|at| rank(&sizes[*at])).ok_or_else(refusal)?;
+        sizes[..=best].rotate_right(1);
+        debug_assert_eq!(sizes[0].0.tier, tier, "the first offer is of the requested tier");
 
         let mut offers = Vec::new();
         for (list, size) in sizes {
@@ -109,7 +113,8 @@ impl State {
         }
         let settings = build_pool_settings(&submit.workspace, (&list.region, list.tier), size, false);
         let members = if submit.scheduling.gang.is_some() { submit.count } else { 1 };
-        let nodes = u64::from(members).div_ceil(size.capacity.times(&submit.need.on(&size.capacity)).max(1));
+        let members_per_node = size.capacity.times(&submit.need.on(&size.capacity)).max(1);
+        let nodes = u64::from(members).div_ceil(members_per_node);
         let account = settings.with_team(team.map(str::to_owned)).account();
         !self.quota.could_ever(&account, nodes * u64::from(size.capacity.vcpu))
     }
@@ -145,11 +150,16 @@ impl State {
         if let Some((pool, _)) = self.find_offer_pool(workspace, id, team) {
             return Some(pool);
         }
-        let offer = self.offer(id).filter(|_| self.has_reached(migration::OFFERS))?;
+        if !self.has_reached(migration::OFFERS) {
+            return None;
+        }
+
+        let offer = self.offer(id)?;
         let name = &self.workspace_of(workspace)?.name;
         let mut settings = self.build_offer_settings(name, (&offer.region, offer.tier), &offer.size, team);
         settings.provider.clone_from(&offer.provider);
 
+        // Add a number to the name until it is free, or belongs to a pool that can be adopted.
         let plain_name = settings.name.clone();
         let mut number = 1;
         let pool = loop {
@@ -230,13 +240,17 @@ impl State {
         new: ServerlessTerms,
         context: &mut ApplyContext<'_>,
     ) {
-        let [old, new] =
-            [self.find_serverless_terms(account), new].map(|terms| terms.idle_time.unwrap_or(IDLE_TIME));
+        let old = self.find_serverless_terms(account).idle_time.unwrap_or(IDLE_TIME);
+        let new = new.idle_time.unwrap_or(IDLE_TIME);
+        if old == new {
+            return;
+        }
+
         let follows = |pool: &Pool| {
             let settings = &pool.settings;
             pool.offer.is_some() && settings.region == account && settings.idle_time_before_scale_down == old
         };
-        let pools = self.pools().filter(|(_, pool)| old != new && follows(pool));
+        let pools = self.pools().filter(|(_, pool)| follows(pool));
         for (id, settings) in Vec::from_iter(pools.map(|(id, pool)| (id, pool.settings.clone()))) {
             let settings = settings.with_idle_time_before_scale_down(new);
             self.record_pool(&settings, context);
@@ -277,6 +291,7 @@ fn build_pool_settings(
         Tier::Dedicated => "",
         Tier::LowPriority => "-low-priority",
     };
+
     // Include the region in the name, because several cloud accounts may offer a size with the same name.
     let name =
         if is_rented { format!("{region}-{}", size.name.replace('.', "-")) } else { size.name.clone() };

@@ -25,6 +25,7 @@ impl State {
         if let Some(pool) = self.pools.get_mut(&id) {
             pool.stall_rules = rules;
         }
+
         for (node, _) in self.nodes().filter(|(_, node)| node.pool == id) {
             for (fence, attempt) in self.attempts_on(node) {
                 context.send(node, self.stall_times(fence, attempt.slot.run));
@@ -46,6 +47,7 @@ impl State {
             let Some(attempt) = self.attempt(fence).filter(|attempt| attempt.stopping.is_none()) else {
                 continue;
             };
+
             // A parent is expected to be idle while its children are working.
             let is_excused = self.trees.open_children(attempt.slot.run) > 0;
             let since = |kind: StallKind| {
@@ -53,8 +55,9 @@ impl State {
                 Some(self.now.since(report.quiet).max(attempt.placed))
             };
             let last_progress = since(StallKind::NoProgress);
-            let no_progress = last_progress.or(since(StallKind::Silent)).filter(|_| !is_excused);
+            let no_progress = if is_excused { None } else { last_progress.or(since(StallKind::Silent)) };
             let reported = Standstill { no_progress, idle_gpus: since(StallKind::IdleGpus) };
+
             if reported != Standstill::default() || self.stalls.contains(&fence) {
                 let mut stalls = self.stalls.remove(&fence).unwrap_or_default();
                 stalls.reported = reported;
@@ -63,6 +66,8 @@ impl State {
                 changed.push(fence);
             }
         }
+
+        // Confirm only after all reports are stored, because a gang's stall depends on all its members.
         for fence in changed {
             self.confirm_stalls(fence, context);
         }
@@ -71,16 +76,19 @@ impl State {
     /// Returns the stalls that the reports on all members of the gang of `fence` have in common. `before` is what was
     /// previously confirmed.
     fn common_standstill(&self, fence: Fence, before: Standstill) -> Standstill {
+        // A gang stalls when its last member does, and only if all of them have.
         let members = || self.gang_members(fence).map(|(member, _)| self.stalls.get(&member));
         let latest = |since: fn(Standstill) -> Option<Millis>| {
             members().try_fold(Millis(0), |latest, stalls| Some(latest.max(since(stalls?.reported)?)))
         };
+
         let quiet_since = latest(|reported| reported.no_progress);
         let no_progress = match before.no_progress {
             // The only member that produced output may have ended. That must neither end the stall nor move its start
             // earlier.
             Some(last_progress) => quiet_since.map(|since| since.max(last_progress)),
-            None => quiet_since.filter(|_| members().flatten().any(|stalls| stalls.had_advanced)),
+            None if members().flatten().any(|stalls| stalls.had_advanced) => quiet_since,
+            None => None,
         };
         Standstill { no_progress, idle_gpus: latest(|reported| reported.idle_gpus) }
     }
@@ -93,25 +101,34 @@ impl State {
         if confirmed == before {
             return None;
         }
-        if let Some(since) = confirmed.no_progress.filter(|_| before.no_progress.is_none()) {
+
+        // Announce the stalls that begin now.
+        if before.no_progress.is_none()
+            && let Some(since) = confirmed.no_progress
+        {
             self.notify_stall(run, since);
         }
-        if let Some(since) =
-            confirmed.idle_gpus.filter(|_| before.idle_gpus.is_none() && self.has_listeners())
+        if before.idle_gpus.is_none()
+            && self.has_listeners()
+            && let Some(since) = confirmed.idle_gpus
         {
             let reason = format!("no load for {}", duration::format_span(self.now.since(since).0));
             self.announce_interruption(run, "run.idle_gpus", &reason);
         }
+
         let members: Vec<_> =
             self.gang_members(fence).map(|(member, attempt)| (member, attempt.node, attempt.saved)).collect();
         for (member, node, saved) in members {
             let Some(stalls) = self.stalls.get_mut(&member) else { continue };
-            if stalls.confirmed.no_progress.is_some() && confirmed.no_progress.is_none() {
+
+            let was_stalled = stalls.confirmed.no_progress.is_some();
+            let is_stalled = confirmed.no_progress.is_some();
+            if was_stalled && !is_stalled {
                 let lengths = stalls.lengths(saved, self.now);
                 stalls.past = lengths.total;
                 stalls.past_since_save = lengths.since_save;
                 stalls.resumed = self.now;
-            } else if stalls.confirmed.no_progress.is_none() && confirmed.no_progress.is_some() {
+            } else if !was_stalled && is_stalled {
                 stalls.noticed = self.now;
                 context.send(node, ToWorker::Stalled { fence: member });
             }

@@ -51,6 +51,7 @@ impl State {
         context: &mut ApplyContext<'_>,
     ) -> u64 {
         let fences = if request.covers_gangs(self) { self.add_peers(fences) } else { fences.to_vec() };
+
         let mut stopped = 0;
         for fence in fences {
             stopped += u64::from(self.give_notice(fence, request, context));
@@ -85,18 +86,27 @@ impl State {
     /// Sends one attempt its notice, and returns whether that has changed its cause.
     fn give_notice(&mut self, fence: Fence, request: &StopRequest, context: &mut ApplyContext<'_>) -> bool {
         let Some(attempt) = self.attempts.get_mut(&fence) else { return false };
-        let (cause, node, slot) = (request.cause, attempt.node, attempt.slot);
+        let cause = request.cause;
+        let node = attempt.node;
+        let slot = attempt.slot;
         let is_first = attempt.stopping.is_none();
+
         // A cancellation overrides any other stop cause, and is never overridden itself.
         let is_cancel = cause == StopCause::Canceled && !mutants::is(Mutant::ForgetCancel);
         let is_new = is_first || (is_cancel && attempt.stopping != Some(cause));
+
         if is_new {
             attempt.stopping = Some(cause);
         }
         context.send(node, ToWorker::Stop { fence, cause: cause.for_agent() });
-        let Some(run) = self.run(slot.run).filter(|_| is_first) else { return is_new };
+
+        // Only the first notice starts the grace period, and is recorded in history.
+        if !is_first {
+            return is_new;
+        }
+        let Some(run) = self.run(slot.run) else { return is_new };
         let keeps_place = cause == StopCause::Shrinking && slot.element < run.submitted_count();
-        if let Some(by) = request.by.filter(|_| !keeps_place) {
+        if !keeps_place && let Some(by) = request.by {
             context.event(What::Preempted { slot, fence, by });
         }
         if self.has_reached(migration::REARRANGEMENTS) {
@@ -105,6 +115,7 @@ impl State {
                 context.event(What::StopRequested { slot, fence, reason });
             }
         }
+
         let end = self.now.after(run.grace);
         self.expect_end(fence, end, context);
         true

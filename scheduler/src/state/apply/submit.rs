@@ -39,9 +39,12 @@ impl State {
         if let Some(owner) = &submit.settings.owner {
             self.users.check_mapped(owner, &submit.name)?;
         }
+
+        // A job that names no team gets the default team of its owner.
         let mut submit = Cow::Borrowed(submit);
         if let Some(team) = &submit.scheduling.team {
             check_name("team", team)?;
+
             // Skip the check for a resubmission: the client must get its existing run, even if the team has been closed
             // since.
             if let Some(owner) = &submit.settings.owner
@@ -56,6 +59,7 @@ impl State {
             submit.to_mut().scheduling.team = Some((*team).to_owned());
         }
         let submit = &*submit;
+
         if let Some(workspace) = self.workspace(&submit.workspace) {
             return self.submit_to(workspace, submit, SubmittedAs::Run, context);
         }
@@ -64,6 +68,7 @@ impl State {
         {
             return Err(Refusal::NoPool);
         }
+
         // A workspace is created with its first pool, even if that pool is created implicitly for a run.
         let before = self.next_workspace;
         let workspace = self.ensure_workspace(&submit.workspace);
@@ -75,6 +80,7 @@ impl State {
         result
     }
 
+    /// Checks a job, chooses its pool and adds it as a run. A repeated submission is answered with the existing run.
     pub(super) fn submit_to(
         &mut self,
         workspace: WorkspaceId,
@@ -87,39 +93,41 @@ impl State {
         {
             return answer_repetition(run, known, submit);
         }
-        check_amounts(submit)?;
+
         let has_pool = !submit.settings.tree.has_steps && kind != SubmittedAs::EndedStep;
-        if !has_pool {
-            check_limit("the number of elements of a run that is never placed", submit.count.into(), 1)?;
-        }
-        check_job_settings(submit)?;
         let require = submit.settings.requirement_hash();
-        if let Some(extras) = build_extras(submit, Vec::new(), require) {
-            check_extras(&submit.name, submit.count, &extras)?;
-        }
+        check_job(submit, has_pool, require)?;
         if kind == SubmittedAs::Run {
             self.check_open_runs(workspace)?;
         }
+
+        // The run must be able to start some day.
         let after = self.resolve_prerequisites(workspace, &submit.scheduling.after)?;
         if let Some(unmet) = self.first_unmet(&after).and_then(|run| self.runs.get(run)) {
-            let run = submit.name.clone();
-            let after = unmet.name.to_string();
-            return Err(Refusal::PrerequisiteNotMet { run, after });
+            return Err(Refusal::PrerequisiteNotMet {
+                run: submit.name.clone(),
+                after: unmet.name.to_string(),
+            });
         }
         self.check_milestones(workspace, &submit.name, &submit.settings.milestones)?;
         if submit.settings.selects_machines() && has_pool {
             self.check_pool_has_labels(workspace, submit)?;
         }
+
+        // Choose the pool, and continue with the job as the rules of that pool have changed it.
         let choice =
             if has_pool { self.choose_pool(workspace, submit, context)? } else { ChosenPool::default() };
         let pool_id = choice.pool;
         self.check_build_tools(pool_id, submit)?;
         let ruled = self.admit_to_pool(pool_id, submit, kind)?;
         let submit = ruled.as_ref().unwrap_or(submit);
+
         // A partition has added its machines to the requirements.
         let require =
             if submit.settings.partitions.is_some() { submit.settings.requirement_hash() } else { require };
         let extras = build_extras(submit, after, require);
+
+        // Store the run, and enter it in everything that counts or lists runs.
         let run = self.runs.add(new_run(submit, workspace, pool_id, extras, self.now, context));
         let stated = self.keep_stated(pool_id, submit.settings.stated);
         self.settings.add(run, &select_stored(&submit.settings, choice, stated));
@@ -132,6 +140,7 @@ impl State {
         self.count_open_run(workspace, pool_id);
         self.count_need(pool_id, submit, context);
         self.update_backfill_time(run, context);
+
         context.touch(IndexUpdate::Run(run));
         let pool = self.pools.get(&pool_id).map(|pool| pool.settings.name.clone()).unwrap_or_default();
         context.event(What::Submitted { run, pool, submit: Box::new(submit.clone()) });
@@ -143,20 +152,24 @@ impl State {
 
     /// Sets a new run's earliest start, its predicted time, and whether it may cross bookings.
     fn set_planning_inputs(&mut self, id: RunId, settings: &JobSettings) {
-        settings.begin.into_iter().for_each(|begin| self.defer_run(id, begin));
+        if let Some(begin) = settings.begin {
+            self.defer_run(id, begin);
+        }
         self.set_ranking_time(id);
+
         let predicts = self.run(id).is_some_and(|run| self.predicts_run_times(run.pool));
-        let (predicted_time, may_cross) = (
-            self.predict_run_time(id).filter(|_| predicts),
-            settings.crosses_bookings == Some(true) && !settings.starts_once,
-        );
-        if let Some(run) = self.runs.get_mut(id).filter(|_| predicted_time.is_some() || may_cross) {
+        let predicted_time = if predicts { self.predict_run_time(id) } else { None };
+        let may_cross = settings.crosses_bookings == Some(true) && !settings.starts_once;
+        if (predicted_time.is_some() || may_cross)
+            && let Some(run) = self.runs.get_mut(id)
+        {
             let extras = run.terms.get_or_insert_default();
             extras.predicted_time = predicted_time;
             extras.may_cross_bookings = may_cross;
         }
     }
 
+    /// Returns the pool that a job names or defaults to, or creates pools for a serverless job.
     fn choose_pool(
         &mut self,
         workspace: WorkspaceId,
@@ -198,22 +211,28 @@ impl State {
         submit: &Submit,
         kind: SubmittedAs,
     ) -> Result<Option<Submit>, Refusal> {
-        submit.settings.class.iter().try_for_each(|class| check_name("class", class))?;
+        if let Some(class) = &submit.settings.class {
+            check_name("class", class)?;
+        }
+
         // The quotas of a job with partitions are known only once one of them has admitted it.
         let has_partitions = self.has_partitions(id);
         if kind == SubmittedAs::Run && !has_partitions {
             self.check_queue_limit(id, submit)?;
         }
+
         let Some(pool) = self.pool(id) else { return Ok(None) };
         if !self.has_run_rules(id) && submit.settings.class.is_none() && submit.settings.partitions.is_none()
         {
             return Ok(None);
         }
+
         let mut job = submit.clone();
         self.apply_run_rules(id, &mut job)?;
         if kind == SubmittedAs::Run && has_partitions {
             self.check_queue_limit(id, &job)?;
         }
+
         // Check again, because the per-GPU defaults may have increased the run's demand.
         self.check_fits(id, pool, &job.need)?;
         Ok(Some(job))
@@ -333,11 +352,14 @@ fn answer_repetition(run: RunId, known: &Run, submit: &Submit) -> CommandReply {
 /// Returns the `settings` in the form that the state stores, in which `choice` replaces the VM sizes.
 fn select_stored(settings: &JobSettings, choice: ChosenPool, stated: StatedSettings) -> Cow<'_, JobSettings> {
     let ChosenPool { offers, suitable_pools, .. } = choice;
-    if (&settings.offers, &settings.suitable_pools, settings.stated) == (&offers, &suitable_pools, stated)
-        && settings.other_accounts.is_empty()
-    {
+    let is_stored_form = settings.offers == offers
+        && settings.suitable_pools == suitable_pools
+        && settings.stated == stated
+        && settings.other_accounts.is_empty();
+    if is_stored_form {
         return Cow::Borrowed(settings);
     }
+
     let mut kept = settings.clone();
     kept.other_accounts = Vec::new();
     kept.offers = offers;
@@ -390,12 +412,14 @@ fn build_extras(submit: &Submit, after: Vec<(RunId, DependsOn)>, require: u64) -
         deadline,
         ..
     } = &submit.scheduling;
+
+    // A single element is not a gang, unless the run is elastic and may grow.
+    let may_be_gang = submit.count > 1 || submit.settings.elasticity.is_some();
     let extras = RunExtras {
         team: team.as_deref().map(Box::from),
         after,
         max_concurrent: *max_concurrent,
-        // A single element is not a gang, unless the run is elastic and may grow.
-        gang: gang.filter(|_| submit.count > 1 || submit.settings.elasticity.is_some()),
+        gang: if may_be_gang { *gang } else { None },
         elastic: submit.settings.elasticity.map(|range| Box::new(ElasticRun::new(submit.count, range))),
         expected_time: *expected_time,
         protected: *protected,
@@ -404,7 +428,20 @@ fn build_extras(submit: &Submit, after: Vec<(RunId, DependsOn)>, require: u64) -
         require,
         ..RunExtras::default()
     };
-    (extras != RunExtras::default()).then(|| Box::new(extras))
+    if extras == RunExtras::default() { None } else { Some(Box::new(extras)) }
+}
+
+/// Refuses a job that is invalid in any cluster. `require` is the hash of its requirements.
+fn check_job(submit: &Submit, has_pool: bool, require: u64) -> Result<(), Refusal> {
+    check_amounts(submit)?;
+    if !has_pool {
+        check_limit("the number of elements of a run that is never placed", submit.count.into(), 1)?;
+    }
+    check_job_settings(submit)?;
+    if let Some(extras) = build_extras(submit, Vec::new(), require) {
+        check_extras(&submit.name, submit.count, &extras)?;
+    }
+    Ok(())
 }
 
 /// Refuses settings that are too large, or that contradict each other.
@@ -426,6 +463,7 @@ fn check_machine_choice(run: &str, settings: &JobSettings) -> Result<(), Refusal
     check_limit("the number of named machines", count as u64, agreed::NAMED_MACHINES as u64)?;
     let longest = choice.only.iter().chain(&choice.except).map(String::len).max().unwrap_or(0);
     check_limit("the length of a machine's name in bytes", longest as u64, agreed::LABEL_BYTES as u64)?;
+
     let reason = if !choice.only.is_empty() && choice.only.is_subset(&choice.except) {
         "it excludes every machine that it names; change `machines` or `exclude_machines`"
     } else if choice.is_distinct && settings.elasticity.is_some() {
@@ -441,6 +479,7 @@ fn check_amounts(submit: &Submit) -> Result<(), Refusal> {
     check_limit(BrokenRule::TooManyElements.text(), u64::from(submit.count), u64::from(agreed::ELEMENTS))?;
     let body = "the size of the specification in bytes";
     check_limit(body, submit.body.len() as u64, agreed::BODY_BYTES as u64)?;
+
     let bad = |reason: &str| Err(Refusal::BadRun { run: submit.name.clone(), reason: reason.into() });
     if submit.scheduling.gang.is_some() {
         let members = BrokenRule::TooManyMembers.text();
@@ -468,10 +507,12 @@ pub(super) fn check_extras(run: &str, count: u32, extras: &RunExtras) -> Result<
         }
         check_range(run, elastic.min, &elastic.settings)?;
     }
+
     let members = extras.elastic.as_ref().map_or(count, |elastic| elastic.settings.max);
     if extras.gang.is_some() && extras.max_concurrent.is_some_and(|max| max < members) {
         return bad(BrokenRule::GangAboveConcurrency.text());
     }
+
     if let Some(deadline) = extras.deadline {
         if count > 1 && extras.gang.is_none() {
             return bad(BrokenRule::ArrayWithDeadline.text());
@@ -488,6 +529,7 @@ pub(super) fn check_extras(run: &str, count: u32, extras: &RunExtras) -> Result<
             Some(_) => {}
         }
     }
+
     if extras.max_concurrent == Some(0) {
         return bad(BrokenRule::NoConcurrency.text());
     }

@@ -4,7 +4,7 @@ use super::client::CommandReply;
 use super::submit::SubmittedAs;
 use super::{ApplyContext, IndexUpdate, State};
 use crate::access::{AccessRole, SERVER_USER, principal};
-use crate::command::{Outcome, RunResult, StepRecord, TreeCommand};
+use crate::command::{Outcome, RunResult, StepRecord, TreeCommand, TrialVerdict};
 use crate::event::{Ending, What};
 use crate::ids::{Fence, RunId};
 use crate::job::{JobSettings, Submit};
@@ -26,6 +26,7 @@ impl State {
         {
             return self.submit(&Submit { settings, ..submit.clone() }, context);
         }
+
         let Some(name) = &submit.settings.tree.parent else { return self.submit(submit, context) };
         let parent = self.resolve_run(&submit.workspace, name)?;
         match self.find_run(&submit.workspace, &submit.name) {
@@ -36,9 +37,11 @@ impl State {
             Some((run, _)) => return Err(Refusal::NameConflict { name: submit.name.clone(), run }),
             None => {}
         }
+
         let bad = |reason: String| Err(Refusal::BadRun { run: submit.name.clone(), reason });
         let owner = self.owner(parent);
         let user = submit.settings.owner.as_deref().unwrap_or(SERVER_USER);
+
         // The child runs with the rights of the parent's owner, so only that user may submit it, or an owner of the
         // cluster, who could obtain those rights anyway.
         if !principal::covers(user, owner) && self.users.role(user, None) != Some(AccessRole::Owner) {
@@ -53,6 +56,7 @@ impl State {
         if self.would_wait_for(submit, parent) {
             return bad(format!("it would wait for its parent {name}, which waits for it; change `after`"));
         }
+
         self.add_child(parent, submit, None, SubmittedAs::Run, context)
     }
 
@@ -63,7 +67,10 @@ impl State {
             named.filter_map(|after| Some(self.find_run(&job.workspace, &after.run)?.0)).collect();
         let mut seen = BTreeSet::new();
         while let Some(id) = next.pop() {
-            if let Some(run) = self.runs.get(id).filter(|run| run.ended.is_none() && seen.insert(id)) {
+            if let Some(run) = self.runs.get(id)
+                && run.ended.is_none()
+                && seen.insert(id)
+            {
                 next.extend(run.terms.iter().flat_map(|extras| &extras.after).map(|(run, _)| *run));
                 next.extend(self.trees.children(id));
             }
@@ -71,6 +78,7 @@ impl State {
         seen.contains(&parent)
     }
 
+    /// Submits `job` as a child of `parent`, from which it inherits the settings that it does not state.
     fn add_child(
         &mut self,
         parent: RunId,
@@ -81,32 +89,37 @@ impl State {
     ) -> CommandReply {
         let depth = self.trees.ancestors(parent).count() as u64 + 1;
         check_limit("the number of parents above the run", depth, agreed::TREE_DEPTH)?;
-        let above = self.runs.get(parent).ok_or_else(|| Refusal::UnknownRun(parent.to_string()))?;
+        let parent_run = self.runs.get(parent).ok_or_else(|| Refusal::UnknownRun(parent.to_string()))?;
+
         let mut submit = job.clone();
         check_name(BrokenRule::RunName.text(), &submit.name)?;
-        if let Some((run, _)) = self.runs.find(above.workspace, &submit.name) {
+        if let Some((run, _)) = self.runs.find(parent_run.workspace, &submit.name) {
             return Err(Refusal::NameConflict { name: submit.name, run });
         }
+
         // A partition's priority holds only there, and the child may go to another one.
         if !submit.settings.tree.has_own_priority && !self.has_priority_of_partition(parent) {
-            submit.priority = above.priority;
+            submit.priority = parent_run.priority;
         }
         let team = &mut submit.scheduling.team;
         if let Some(team) = team.as_ref() {
             check_name("team", team)?;
-        } else if !above.team().is_empty() {
-            *team = Some(above.team().to_owned());
+        } else if !parent_run.team().is_empty() {
+            *team = Some(parent_run.team().to_owned());
         }
 
-        // A step that has its result enters no queue. One kind of such steps reports the refusal of an inherited team.
-        let mut checked = team.as_deref();
-        if checked == Some(above.team()) {
-            checked = if kind == SubmittedAs::EndedStep { None } else { self.find_chosen_team(parent) };
+        // The parent's team is checked only if the owner chose it. A step that has its result skips that check: it enters no
+        // queue, and may be the very step that reports the refusal of that team.
+        let mut checked_team = team.as_deref();
+        if checked_team == Some(parent_run.team()) {
+            checked_team = if kind == SubmittedAs::EndedStep { None } else { self.find_chosen_team(parent) };
         }
-        let entry = QueueEntry { team: checked, ..QueueEntry::new(self.owner(parent), &submit.workspace) };
+        let entry =
+            QueueEntry { team: checked_team, ..QueueEntry::new(self.owner(parent), &submit.workspace) };
         self.check_queue_access(entry).map_err(|denial| denial.into_refusal(&submit.name))?;
 
-        submit.settings.starts_held |= above.elements.is_held();
+        // The child also inherits a hold, the class, the partitions, the owner and the time for which it is kept.
+        submit.settings.starts_held |= parent_run.elements.is_held();
         let has_steps = submit.settings.tree.has_steps;
         if submit.settings.class.is_none() {
             submit.settings.class = self.find_inherited_class(parent, &submit, has_steps);
@@ -116,10 +129,11 @@ impl State {
             submit.settings.reset_partitions(&partitions);
         }
         let inherited = self.settings(parent);
-        submit.settings.owner = inherited.and_then(|above| above.owner.clone());
+        submit.settings.owner = inherited.and_then(|inherited| inherited.owner.clone());
         submit.settings.keep_until =
-            submit.settings.keep_until.max(inherited.and_then(|above| above.keep_until));
-        let outcome = self.submit_to(above.workspace, &submit, kind, context)?;
+            submit.settings.keep_until.max(inherited.and_then(|inherited| inherited.keep_until));
+
+        let outcome = self.submit_to(parent_run.workspace, &submit, kind, context)?;
         if let Outcome::Submitted { run, .. } = outcome {
             self.trees.link(run, parent, step);
             self.trees.revise(Some(parent), self.applied);
@@ -127,6 +141,7 @@ impl State {
         Ok(outcome)
     }
 
+    /// Applies a decision of the driver of a pipeline or a sweep.
     pub(super) fn steer(&mut self, command: &TreeCommand, context: &mut ApplyContext<'_>) -> CommandReply {
         let (TreeCommand::Step { parent, .. }
         | TreeCommand::Cancel { parent, .. }
@@ -134,12 +149,16 @@ impl State {
         | TreeCommand::Stop { parent, .. }
         | TreeCommand::Resume { parent, .. }) = *command;
         let run = self.runs.get(parent).ok_or_else(|| Refusal::UnknownRun(parent.to_string()))?;
-        let current_revision = self.trees.revisions.get(&parent).copied().filter(|_| run.takes_children());
-        let current_revision = current_revision.ok_or_else(|| Refusal::AlreadyEnded(run.name.to_string()))?;
+        let current_revision = match self.trees.revisions.get(&parent) {
+            Some(revision) if run.takes_children() => *revision,
+            _ => return Err(Refusal::AlreadyEnded(run.name.to_string())),
+        };
+
         match command {
             TreeCommand::Step { job, record, result, .. } => {
                 return self.add_step(parent, job, record, result.as_ref(), context);
             }
+            // The driver has decided on an outdated view of the steps, and will decide again.
             TreeCommand::Cancel { revision, .. } | TreeCommand::End { revision, .. }
                 if *revision != current_revision && !mutants::is(Mutant::StaleDecision) => {}
             TreeCommand::Cancel { positions, .. } => {
@@ -154,17 +173,7 @@ impl State {
                 let fence = result_fence(context)?;
                 self.conclude(parent, fence, result, context);
             }
-            TreeCommand::Stop { trials, .. } => {
-                for (position, verdict) in trials {
-                    let goes_on =
-                        |trial: &RunId| self.runs.get(*trial).is_some_and(|run| run.takes_children());
-                    if let Some(trial) = self.trees.step_at(parent, *position).filter(goes_on) {
-                        self.trees.set_verdict(trial, Some(verdict.clone()));
-                        self.cancel_elements(trial, None, context);
-                    }
-                }
-                self.trees.revise(Some(parent), self.applied);
-            }
+            TreeCommand::Stop { trials, .. } => self.stop_trials(parent, trials, context),
             TreeCommand::Resume { positions, .. } => {
                 for position in positions {
                     self.resume_trial(parent, *position, context);
@@ -175,6 +184,19 @@ impl State {
         Ok(Outcome::Done)
     }
 
+    /// Cancels the trials of `sweep` at the given positions, and records the verdict on each.
+    fn stop_trials(&mut self, sweep: RunId, trials: &[(u32, TrialVerdict)], context: &mut ApplyContext<'_>) {
+        for (position, verdict) in trials {
+            let goes_on = |trial: &RunId| self.runs.get(*trial).is_some_and(|run| run.takes_children());
+            if let Some(trial) = self.trees.step_at(sweep, *position).filter(goes_on) {
+                self.trees.set_verdict(trial, Some(verdict.clone()));
+                self.cancel_elements(trial, None, context);
+            }
+        }
+        self.trees.revise(Some(sweep), self.applied);
+    }
+
+    /// Adds a step to `parent`, unless it has one at that position. A step that comes with its `result` ends at once.
     fn add_step(
         &mut self,
         parent: RunId,
@@ -188,9 +210,11 @@ impl State {
         {
             return Ok(Outcome::Submitted { run, known: true });
         }
+
         let Some(result) = result else {
             return self.add_child(parent, job, Some(record.clone()), SubmittedAs::Step, context);
         };
+
         let fence = result_fence(context)?;
         let outcome = self.add_child(parent, job, Some(record.clone()), SubmittedAs::EndedStep, context)?;
         if let Outcome::Submitted { run, .. } = outcome {
@@ -204,6 +228,7 @@ impl State {
         let Some(run) = self.runs.get_mut(id) else { return };
         run.elements.place(0, fence);
         run.elements.end(0, result.ending);
+
         let why: String = result.why.chars().take(agreed::REASON).collect();
         let end = match result.ending {
             Ending::Completed => End::Succeeded,
@@ -220,6 +245,7 @@ impl State {
             artifacts: result.artifacts.clone(),
             notes: Vec::new(),
         });
+
         let reused = result.reused.map(|original| (original, self.owner(id).to_owned()));
         context.event(What::Concluded { run: id, ending: result.ending, why, reused, report });
         context.touch(IndexUpdate::Run(id));
@@ -233,6 +259,7 @@ impl State {
             return false;
         }
         let Some(run) = self.runs.get_mut(id) else { return false };
+
         // A cancelled parent must not appear successful just because its own command had already completed.
         if run.cancel_requested && run.elements.count() == 1 && run.elements.counts().completed == 1 {
             run.elements.reopen(Tries::default());
@@ -240,6 +267,7 @@ impl State {
             context.event(What::Retried { run: id, element: Some(0) });
             context.event(What::Canceled { run: id, from: 0, to: 1 });
         }
+
         if self.trees.open_children(id) == 0 || mutants::is(Mutant::EndBeforeChildren) {
             return false;
         }

@@ -47,11 +47,13 @@ impl State {
             *sizes.entry(added).or_default() += 1;
         }
         sizes.retain(|_, count| *count > 0);
+
         let max = sizes.keys().fold(NO_MACHINE, |max, size| max.max_of_each(size));
         let before = std::mem::replace(&mut pool.settings.size.capacity, max);
         if before == max {
             return;
         }
+
         // Team usage is stored as a fraction of the pool's capacity, so rescale it to the new capacity.
         for (_, attempt) in self.attempts.iter() {
             if let Some(run) = self.runs.get(attempt.slot.run).filter(|run| run.pool == id) {
@@ -59,6 +61,7 @@ impl State {
                 pool.add_team_use(run.team(), attempt.resources.dominant_part(&max), self.now);
             }
         }
+
         let settings = pool.settings.clone();
         self.recount_personal_use(id);
         self.record_pool(&settings, context);
@@ -71,30 +74,42 @@ impl State {
         size: Resources,
         context: &mut ApplyContext<'_>,
     ) -> CommandReply {
-        let now = self.moment();
-        if let [id] = nodes[..]
-            && let Some(node) = self.nodes.get_mut(&id)
-            && let Some(before) = node.size.filter(|before| *before != size)
-            && let Some(pool) = self.pools.get(&node.pool)
-        {
-            check_size(&pool.settings.name, &size)?;
-            if !node.attempts.is_empty() {
-                let reason =
-                    format!("{id} has runs, so it cannot change from {before} to {size}; drain it first");
-                return Err(Refusal::BadPool { pool: pool.settings.name.clone(), reason });
-            }
-            self.quota.refund(&pool.account(), node.stage(), before.vcpu.into(), now);
-            self.quota.charge(&pool.account(), node.stage(), size.vcpu.into(), now);
-            let Node { pool, free, gpus, .. } = Node::requested(node.pool, size, self.now);
-            node.size = Some(size);
-            node.free = free;
-            // The GPUs may have been renumbered, so their records are no longer valid.
-            if std::mem::replace(&mut node.gpus, gpus) != gpus {
-                self.gpus.remove(&id);
-            }
-            self.count_size(pool, Some(before), Some(size), context);
-            context.touch(IndexUpdate::Node(id));
-        }
+        let [id] = nodes[..] else { return Ok(Outcome::Machine { nodes }) };
+        self.resize_node(id, size, context)?;
         Ok(Outcome::Machine { nodes })
+    }
+
+    /// Gives the node `id` a new `size`, if it has a size of its own. A node with attempts cannot change.
+    fn resize_node(
+        &mut self,
+        id: NodeId,
+        size: Resources,
+        context: &mut ApplyContext<'_>,
+    ) -> Result<(), Refusal> {
+        let now = self.moment();
+        let Some(node) = self.nodes.get_mut(&id) else { return Ok(()) };
+        let Some(before) = node.size.filter(|before| *before != size) else { return Ok(()) };
+        let Some(pool) = self.pools.get(&node.pool) else { return Ok(()) };
+
+        check_size(&pool.settings.name, &size)?;
+        if !node.attempts.is_empty() {
+            let reason =
+                format!("{id} has runs, so it cannot change from {before} to {size}; drain it first");
+            return Err(Refusal::BadPool { pool: pool.settings.name.clone(), reason });
+        }
+
+        self.quota.refund(&pool.account(), node.stage(), before.vcpu.into(), now);
+        self.quota.charge(&pool.account(), node.stage(), size.vcpu.into(), now);
+        let Node { pool, free, gpus, .. } = Node::requested(node.pool, size, self.now);
+        node.size = Some(size);
+        node.free = free;
+
+        // The GPUs may have been renumbered, so their records are no longer valid.
+        if std::mem::replace(&mut node.gpus, gpus) != gpus {
+            self.gpus.remove(&id);
+        }
+        self.count_size(pool, Some(before), Some(size), context);
+        context.touch(IndexUpdate::Node(id));
+        Ok(())
     }
 }

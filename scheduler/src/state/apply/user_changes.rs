@@ -27,36 +27,20 @@ impl State {
         if self.has_reached(migration::ENDING_RIGHTS) {
             self.users.count_new_from(change, self.wall);
         }
+
         let loses_unix_user = before.unix_user(name).is_some() && self.users.unix_user(name).is_none();
         if loses_unix_user && self.has_reached(migration::FORMER_UNIX_USERS) {
             self.note_unmapped(name);
         }
+
         if matches!(change, UserChange::Remove { .. }) {
-            self.remove_from_teams(name);
-            self.remove_subscriber(name);
-            self.remove_from_bookings(name);
-            self.remove_from_classes(name);
-            self.removed_budgets.forget_user(name);
-            if self.has_reached(migration::FORMER_USERS_QUOTAS) {
-                self.run_quota.retire_user(name);
-            }
-            if self.has_reached(migration::ENDING_RIGHTS) {
-                self.secrets.remove_user(name);
-                self.assets.revoke_keys_of(name, self.applied);
-            }
+            self.clean_up_after_user(name);
         }
         let is_new = before.get(name).is_none() && self.users.get(name).is_some();
-        if is_new && self.has_reached(migration::OWNERS) {
-            self.rename_previous_owner(name, before.unix_user(name), context);
-        }
         if is_new {
-            self.give_unix_id(name);
+            self.set_up_user(name, &before, context);
         }
-        if is_new && self.run_quota.forget_user(name) {
-            self.run_quota = self.recount_quota();
-            self.pools().for_each(|(id, _)| context.touch(IndexUpdate::Order(id)));
-            context.touch(IndexUpdate::Quota);
-        }
+
         if self.has_reached(migration::HOME_WORKSPACES) {
             self.update_home(change, &before, context.user().unwrap_or(SERVER_USER))?;
             if matches!(change, UserChange::SetToken { .. }) {
@@ -66,6 +50,38 @@ impl State {
         Ok(Outcome::Done)
     }
 
+    /// Removes a deleted user from everything that grants rights or sends messages.
+    fn clean_up_after_user(&mut self, name: &str) {
+        self.remove_from_teams(name);
+        self.remove_subscriber(name);
+        self.remove_from_bookings(name);
+        self.remove_from_classes(name);
+        self.removed_budgets.forget_user(name);
+        if self.has_reached(migration::FORMER_USERS_QUOTAS) {
+            self.run_quota.retire_user(name);
+        }
+        if self.has_reached(migration::ENDING_RIGHTS) {
+            self.secrets.remove_user(name);
+            self.assets.revoke_keys_of(name, self.applied);
+        }
+    }
+
+    /// Gives a new user a Unix id, and makes sure that the user inherits nothing from a deleted one of the same name.
+    fn set_up_user(&mut self, name: &str, before: &Users, context: &mut ApplyContext<'_>) {
+        if self.has_reached(migration::OWNERS) {
+            self.rename_previous_owner(name, before.unix_user(name), context);
+        }
+        self.give_unix_id(name);
+
+        if self.run_quota.forget_user(name) {
+            self.run_quota = self.recount_quota();
+            for (id, _) in self.pools() {
+                context.touch(IndexUpdate::Order(id));
+            }
+            context.touch(IndexUpdate::Quota);
+        }
+    }
+
     /// Frees a name for a new user by moving everything that a deleted user of that name owned to a unique name. Owners can
     /// therefore be compared by name. Every table that stores an owner must be updated here.
     fn rename_previous_owner(&mut self, name: &str, unix_user: Option<&str>, context: &mut ApplyContext<'_>) {
@@ -73,6 +89,7 @@ impl State {
         let mut owners = self.settings.iter().filter_map(|(_, settings)| settings.owner.as_deref());
         let has_runs = owners.any(|owner| principal::user_of(owner) == name);
         drop(owners);
+
         // The reader role is skipped, because a reader cannot own anything.
         for ceiling in [AccessRole::Contributor, AccessRole::Operator, AccessRole::Owner] {
             let from = principal::restricted(name, ceiling);
@@ -82,6 +99,7 @@ impl State {
             self.secrets.rename_owner(&from, &to);
             context.event(What::OwnerRenamed { from, to });
         }
+
         self.usage.rename_owner(name, &previous);
         self.gpu_usage.rename_owner(name, &previous);
         if has_runs {
@@ -89,6 +107,8 @@ impl State {
         }
         self.rentals.ledger.rename_owner(name, &previous);
         self.users.rename_owner(name, &previous, unix_user);
+
+        // A deleted user's Unix user is needed only while that user has runs.
         let with_runs: BTreeSet<&str> = self
             .settings
             .iter()
@@ -122,12 +142,14 @@ impl State {
             name: name.to_owned(),
             token_name: token.to_owned(),
         });
+
         let roles = self.users.roles_lost_with_token(&by.user, name).into_iter();
         let roles = roles.map(|workspace| UserChange::SetRole {
             name: name.to_owned(),
             workspace: Some(workspace),
             role: None,
         });
+
         for revoke in tokens.chain(roles).collect::<Vec<_>>() {
             self.users.change(&revoke, self.wall)?;
             audit::note(by, self.describe(&ClientCommand::ChangeUser(revoke)), &Outcome::Done, context);

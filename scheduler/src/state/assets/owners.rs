@@ -66,6 +66,7 @@ impl Assets {
         change: &AssetChange,
     ) -> Result<(), Refusal> {
         let asset = self.find(key);
+
         // As in earlier releases, all contributors may change an asset without an owner, except in a registry.
         let owner = self.owner(key).or(key.kind.is_registry.then_some("another user"));
         if owner.is_some_and(|owner| principal::covers(user, owner))
@@ -73,6 +74,7 @@ impl Assets {
         {
             return Ok(());
         }
+
         let check = |name: &str, holder: Option<&str>| match holder {
             Some(holder) if !principal::covers(user, holder) => Err(Refusal::NotTheOwner {
                 what: Box::new(OwnedThing::Asset { kind: key.kind, name: format!("{name:.600}") }),
@@ -84,13 +86,19 @@ impl Assets {
         if key.kind.ownership != Ownership::OpenToVersions {
             return check(&key.name, owner);
         }
-        let Some(asset) = asset.filter(|_| !is_open_to_all(key.kind, change)) else { return Ok(()) };
+
+        // Anyone may add versions to such an asset, and each version belongs to its author.
+        let Some(asset) = asset else { return Ok(()) };
+        if is_open_to_all(key.kind, change) {
+            return Ok(());
+        }
         if change.version().is_none() {
             check(&key.name, owner)?;
         }
-        asset.versions.iter().filter(|version| version.is_changed_by(change)).try_for_each(|version| {
-            check(&format!("{}:{}", key.name, version.version), version.author(key.kind).or(owner))
-        })
+        for version in asset.versions.iter().filter(|version| version.is_changed_by(change)) {
+            check(&format!("{}:{}", key.name, version.version), version.author(key.kind).or(owner))?;
+        }
+        Ok(())
     }
 
     /// Applies `command` like [`Assets::apply`], but records `author` on what is added, and keeps the owner when the
@@ -106,6 +114,7 @@ impl Assets {
         let owner = self.owner(key).unwrap_or_default().to_owned();
         let outcome = self.apply(command, revision, wall)?;
         let Some(asset) = self.by_key.get_mut(key) else { return Ok(outcome) };
+
         let signature = author.map(|author| (AUTHOR.to_owned(), author.to_owned()));
         if matches!(change, AssetChange::Delete { .. }) {
             Arc::make_mut(asset).labels.insert(OWNER.to_owned(), owner);
@@ -128,6 +137,7 @@ impl Assets {
                 || asset.versions.iter().any(|version| version.author(key.kind) == Some(from))
         });
         let keys: Vec<AssetKey> = concerned.map(|(key, _)| key.clone()).collect();
+
         for key in keys {
             let Some(asset) = self.by_key.get_mut(&key).map(Arc::make_mut) else { continue };
             asset.revision = revision;

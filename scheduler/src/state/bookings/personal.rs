@@ -23,13 +23,15 @@ impl State {
     /// Returns whether `booking` protects the run `id` and stops other runs for it. A personal booking does neither for
     /// a run that has more GPUs than are booked, or one booked GPU would shield a run of any size.
     pub fn is_covered_by(&self, id: RunId, booking: &Booking) -> bool {
-        let is_small_enough = |(_, count): (&str, u32)| {
-            self.run(id).and_then(|run| Some((run, self.pool(run.pool)?))).is_some_and(|(run, pool)| {
-                let each = u64::from(run.need.on(pool.capacity()).gpu_milli);
-                each * u64::from(run.members()) <= u64::from(count) * 1000
-            })
-        };
-        self.is_booking_holder(id, booking) && booking.find_personal_terms().is_none_or(is_small_enough)
+        if !self.is_booking_holder(id, booking) {
+            return false;
+        }
+        let Some((_, booked_gpus)) = booking.find_personal_terms() else { return true };
+
+        let Some(run) = self.run(id) else { return false };
+        let Some(pool) = self.pool(run.pool) else { return false };
+        let per_member = u64::from(run.need.on(pool.capacity()).gpu_milli);
+        per_member * u64::from(run.members()) <= u64::from(booked_gpus) * 1000
     }
 
     /// Returns whether `command` affects nothing but a personal booking of `user`.
@@ -58,15 +60,20 @@ impl State {
     /// pay for the rest.
     pub(super) fn charge_unused_booking(&mut self, stored: &StoredBooking, span: Millis) {
         let Some((user, _)) = stored.booking.find_personal_terms() else { return };
+
+        // Take the ledger out of the state, so that it can change while the state is read.
         let mut quota = std::mem::take(&mut self.run_quota);
         if let Some(pool) = self.pool(stored.pool) {
             let subject = self.find_booking_subject(user, pool);
             for (node, part) in self.list_booked_parts(stored) {
-                let (used, mut resources) = (self.measure_part(stored, node, &part), part.resources);
+                let used = self.measure_part(stored, node, &part);
+                let mut resources = part.resources;
                 resources.gpu_milli = resources.gpu_milli.saturating_sub(used.used_gpu as u32);
                 resources.vcpu = resources.vcpu.saturating_sub(used.used_vcpu as u32);
                 resources.memory_mib = 0;
-                let (names, devices) = (self.find_gpu_names(node), part.devices);
+
+                let names = self.find_gpu_names(node);
+                let devices = part.devices;
                 let unused = Holding { resources, elements: 1, names, devices, ..Holding::default() };
                 quota.spend(&subject, &unused, span, self.moment());
             }

@@ -81,15 +81,22 @@ impl State {
 
     fn add_booking_use(&mut self, stored: &StoredBooking, mut from: WallMicros, until: WallMicros) {
         self.charge_unused_booking(stored, Millis((until.0 / 1000).saturating_sub(from.0 / 1000)));
-        let (rate, booking) = (self.measure_booking(stored), &stored.booking);
+
+        let rate = self.measure_booking(stored);
+        let booking = &stored.booking;
         let usage = Arc::make_mut(&mut self.bookings.usage);
         while from < until {
             let (month, next) = Period::Month.around(from);
-            let (workspace, name) = (booking.workspace.clone(), booking.name.clone());
-            let key = BookingUsageKey { month, workspace, booking: name, holder: booking.holder.clone() };
+            let key = BookingUsageKey {
+                month,
+                workspace: booking.workspace.clone(),
+                booking: booking.name.clone(),
+                holder: booking.holder.clone(),
+            };
             usage.entry(key).or_default().add(rate, until.min(next).0 / 1000 - from.0 / 1000);
             from = next;
         }
+
         let oldest = until.before(agreed::USAGE_KEPT);
         while let Some(first) = usage.first_entry().filter(|first| first.key().month < oldest) {
             first.remove();
@@ -106,14 +113,16 @@ impl State {
     }
 
     pub(super) fn measure_part(&self, stored: &StoredBooking, node: NodeId, part: &BookedPart) -> BookingUse {
-        let (mut used_gpu, mut vcpu) = (0, 0);
+        let mut used_gpu = 0;
+        let mut vcpu = 0;
         for (_, attempt) in self.attempts_on(node) {
             if part.overlaps(attempt.devices) && self.is_booking_holder(attempt.slot.run, &stored.booking) {
-                let each = attempt.resources.gpus().map_or(0, |need| need.parts().1);
-                used_gpu += u64::from(each) * attempt.devices.intersection(part.devices).count() as u64;
+                let per_device = attempt.resources.gpus().map_or(0, |need| need.parts().1);
+                used_gpu += u64::from(per_device) * attempt.devices.intersection(part.devices).count() as u64;
                 vcpu += attempt.resources.vcpu;
             }
         }
+
         BookingUse {
             booked_gpu: part.resources.gpu_milli.into(),
             used_gpu,

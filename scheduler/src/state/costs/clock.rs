@@ -108,10 +108,11 @@ impl State {
     /// Brings bookings and budgets up to the times of an entry. Time that the wall clock has skipped does not count.
     pub(in crate::state) fn count_time_until(&mut self, now: Millis, wall: WallMicros) {
         let expected = self.expected_wall(now);
-        if !self.has_reached(migration::CLOCK_STEPS) || expected.0.abs_diff(wall.0) / 1000 <= LONGEST_QUIET.0
-        {
+        let step_millis = expected.0.abs_diff(wall.0) / 1000;
+        if !self.has_reached(migration::CLOCK_STEPS) || step_millis <= LONGEST_QUIET.0 {
             return self.count_booking_use(wall);
         }
+
         self.count_booking_use(expected);
         let before = Now { time: self.now.max(now), wall: expected };
         self.quota.follow_clock_step(before, wall);
@@ -121,11 +122,14 @@ impl State {
     /// Sets the state's clocks to the times of an entry, and corrects the ledger if the wall clock has stepped.
     pub(in crate::state) fn set_clocks(&mut self, now: Millis, wall: WallMicros) {
         if self.is_clock_step(now, wall) {
+            // Bill the time that has really elapsed, and continue from the new date.
             self.wall = self.expected_wall(now);
             self.bill_all();
             for (id, _) in self.rentals.vms.clone().iter() {
-                if let Some(vm) = self.rentals.vms.get_mut(&id) {
-                    vm.billed_until = vm.billed_until.and(Some(wall));
+                if let Some(vm) = self.rentals.vms.get_mut(&id)
+                    && vm.billed_until.is_some()
+                {
+                    vm.billed_until = Some(wall);
                 }
             }
             if wall < self.wall && !mutants::is(Mutant::KeepFalseOutage) {
@@ -137,6 +141,7 @@ impl State {
             self.bill_all();
             self.recount_meters(wall);
         }
+
         self.now = self.now.max(now);
         self.wall = wall;
     }
@@ -162,6 +167,7 @@ impl State {
                 vms.hourly += vm.price;
             }
         }
+
         let from = self.wall.before(span);
         let outage =
             BookedOutage { from, until: from.after(span.min(LONGEST_OUTAGE)), ended: self.now, pools };
@@ -169,6 +175,7 @@ impl State {
         let outages = Arc::make_mut(&mut self.rentals.outages);
         outages.insert(0, outage);
         outages.truncate(OUTAGES_KEPT);
+
         self.bill_all();
         self.recount_meters(self.wall);
     }
@@ -178,6 +185,7 @@ impl State {
     fn shorten_outages(&mut self, now: Millis, wall: WallMicros) {
         for outage in Arc::make_mut(&mut self.rentals.outages) {
             let end = wall.before(now.since(outage.ended));
+
             // Allow an end slightly before `from`, because the cluster's time already covered the first part of the
             // outage.
             let earliest = outage.from.before(LONGEST_QUIET).before(LONGEST_QUIET);

@@ -130,6 +130,7 @@ pub(crate) struct RecentOutcomes(PageMap<u64, AttemptOutcome>);
 impl RecentOutcomes {
     pub(crate) fn add(&mut self, outcome: AttemptOutcome, pool_size: u32) {
         debug_assert!(outcome.nodes.is_sorted(), "`ran_on` needs sorted nodes: {outcome:?}");
+
         // A repeated failure of the same element is not new evidence, but it clears the nodes that were not involved
         // this time.
         if outcome.is_failure()
@@ -138,6 +139,7 @@ impl RecentOutcomes {
             earlier.nodes.retain(|node| outcome.ran_on(*node));
             return;
         }
+
         self.0.insert(self.0.last().map_or(0, |(number, _)| number + 1), outcome);
         while self.0.len() > (pool_size as usize * WINDOW).clamp(FEWEST_REMEMBERED, MAX_REMEMBERED) {
             self.0.pop_first();
@@ -170,10 +172,12 @@ impl RecentOutcomes {
         if here.iter().filter(|outcome| outcome.is_failure()).count() < FEWEST_INCIDENTS {
             return None;
         }
+
         let elsewhere: Vec<_> = latest().filter(|outcome| !outcome.ran_on(node)).collect();
         let UnlikelyFailures { incidents, attempts } = [STALLS, ALL_FAILURES]
             .into_iter()
             .find_map(|kinds| own_failures(node, &here, &elsewhere, kinds))?;
+
         let describe = |incident: &AttemptOutcome| NodeIncident {
             run: name(incident.slot.run),
             has_stalled: incident.kind == OutcomeKind::Stalled,
@@ -202,6 +206,7 @@ fn own_failures<'a>(
     kinds: &[OutcomeKind],
 ) -> Option<UnlikelyFailures<'a>> {
     let failures = unlikely_failures(here, elsewhere, kinds, FEWEST_INCIDENTS, SIGNIFICANCE)?;
+
     // A healthy node fails as often as a bad node in the same gangs, so the evidence must also hold without each
     // neighbour.
     let neighbours: BTreeSet<NodeId> =
@@ -225,8 +230,10 @@ fn unlikely_failures<'a>(
     let mut incidents: Vec<&AttemptOutcome> = Vec::new();
     let mut unproven_owners = Vec::new();
     let mut successes = 0;
+
     // The product of the incidents' probabilities, times the number of ways to mix them with the successes.
     let mut chance = CERTAIN;
+
     for (position, outcome) in here.iter().copied().enumerate() {
         let counted = incidents.len() as u128;
         if !outcome.is_failure() {
@@ -234,15 +241,21 @@ fn unlikely_failures<'a>(
             chance = chance * (counted + successes) / successes;
             continue;
         }
+
         if !kinds.contains(&outcome.kind) || incidents.iter().any(|incident| incident.root == outcome.root) {
             continue;
         }
-        if !elsewhere.iter().any(|other| other.slot == outcome.slot && !other.is_failure()) {
+
+        // A run that has not succeeded elsewhere may simply be broken, so only a few count for each owner.
+        let is_proven = elsewhere.iter().any(|other| other.slot == outcome.slot && !other.is_failure());
+        if !is_proven {
             if unproven_owners.iter().filter(|owner| **owner == outcome.owner).count() >= UNPROVEN_PER_OWNER {
                 continue;
             }
             unproven_owners.push(outcome.owner);
         }
+
+        // Give the node the benefit of the doubt, by taking the highest of the three rates.
         let known = || elsewhere.iter().chain(&incidents).copied();
         let of_all = FailureRate::of(known(), kinds);
         let of_owner = FailureRate::of(known().filter(|other| other.owner == outcome.owner), kinds);
@@ -250,6 +263,7 @@ fn unlikely_failures<'a>(
         chance = of_all.times(chance).max(of_owner.times(chance)).max(of_size.times(chance));
         chance = chance * (counted + 1 + successes) / (counted + 1);
         incidents.push(outcome);
+
         if incidents.len() >= fewest && chance < limit {
             return Some(UnlikelyFailures { incidents, attempts: position + 1 });
         }

@@ -35,6 +35,7 @@ impl BudgetUse {
     /// Returns the usage in the current period up to `now`, in vCPU-milliseconds.
     pub(in crate::state) fn used(&self, budget: &Budget, now: Now) -> u64 {
         let since = now.time.since(self.until);
+
         // Setting the wall clock back does not restart a budget period.
         if now.wall < self.period.1 {
             return self.used.saturating_add(self.rate.saturating_mul(since.0));
@@ -71,13 +72,17 @@ impl BudgetUse {
     /// so a step that is taken back neither renews the budget nor delays its renewal.
     pub(in crate::state) fn follow_step(&mut self, budget: &Budget, before: Now, wall: WallMicros) {
         self.set_rate(budget, before, self.rate);
-        let (old, new) = (self.period, budget.period.around(wall));
+        let old = self.period;
+        let new = budget.period.around(wall);
         if new == old {
             return;
         }
+
         self.period = new;
         match self.left.take() {
+            // The clock returns to the period that it had left.
             Some((start, used)) if start == new.0 => self.used = self.used.saturating_add(used),
+            // A step back keeps the usage, and a step forward sets it aside.
             _ if new < old => self.left = Some((old.0, 0)),
             _ => self.left = Some((old.0, std::mem::take(&mut self.used))),
         }

@@ -57,6 +57,7 @@ fn decay(span: Millis) -> u128 {
     if whole >= 60 {
         return 0;
     }
+
     // The remaining part of a half-life, as a binary fraction.
     let mut rest = u128::from(span.0 % HALF_LIFE.0);
     let mut left = ONE >> whole;
@@ -86,6 +87,7 @@ impl DecayingUse {
             return self.value;
         }
         let left = decay(span);
+
         // The integral of rate * 2^-(t / half life) over the span.
         let lost = (u128::from(HALF_LIFE.0) << 16) * (ONE - left) / ONE;
         let gained = (u128::from(self.rate) * lost * PER_LN_2) >> 48;

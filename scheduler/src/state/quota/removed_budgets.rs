@@ -80,6 +80,8 @@ impl State {
         if !self.has_reached(migration::REVERSIBLE_POLICIES) {
             return;
         }
+
+        // Restore the spending of the budgets that are back, and drop what has expired.
         let now = self.moment();
         let removed = Arc::make_mut(&mut self.removed_budgets.of_runs);
         for (key, budget) in std::mem::take(removed) {
@@ -93,6 +95,7 @@ impl State {
             }
         }
 
+        // Keep the spending of the budgets that the change has removed, except those of deleted users.
         for account in before.list_accounts_in(scope, now) {
             if let QuotaHolder::User(user) = &account.key.holder
                 && user != SERVER_USER

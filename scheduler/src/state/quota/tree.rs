@@ -173,6 +173,7 @@ impl QuotaTree {
         for part in scope.path() {
             self.branches.entry(part).or_default();
         }
+
         if let Some(branch) = self.branches.get_mut(scope) {
             let before = branch.allowance.and_then(|allowance| allowance.budget);
             let after = allowance.and_then(|allowance| allowance.budget);
@@ -181,6 +182,7 @@ impl QuotaTree {
             }
             branch.allowance = allowance;
         }
+
         self.forget_idle(now);
         self.rebuild(now);
     }
@@ -201,12 +203,15 @@ impl QuotaTree {
         for scope in path.iter().rev() {
             let branch = self.branches.entry(scope.clone()).or_default();
             *branch.usage.stage_mut(stage) += vcpu;
-            let own = (branch.local - branch.charged).max(0);
-            let before = branch.borrowed();
+
+            // The account's unused local quota absorbs a part of the charge, and only the rest reaches its parent.
+            let unused_local = (branch.local - branch.charged).max(0);
+            let borrowed_before = branch.borrowed();
             branch.charged += passed;
-            passed = if mutants::is(Mutant::KeepCharge) { 0 } else { (passed - own).max(0) };
-            let more = if granted { branch.borrowed().saturating_sub(before) } else { 0 };
-            record_use(branch, more, now);
+            passed = if mutants::is(Mutant::KeepCharge) { 0 } else { (passed - unused_local).max(0) };
+
+            let newly_borrowed = if granted { branch.borrowed().saturating_sub(borrowed_before) } else { 0 };
+            record_use(branch, newly_borrowed, now);
         }
     }
 
@@ -216,13 +221,15 @@ impl QuotaTree {
         let mut passed = signed(vcpu);
         for scope in path.iter().rev() {
             let Some(branch) = self.branches.get_mut(scope) else { continue };
-            let at = branch.usage.stage_mut(stage);
-            debug_assert!(*at >= vcpu, "only charged vCPU can be refunded");
-            *at = at.saturating_sub(vcpu);
-            let over = (branch.charged - branch.local).max(0);
+            let usage = branch.usage.stage_mut(stage);
+            debug_assert!(*usage >= vcpu, "only charged vCPU can be refunded");
+            *usage = usage.saturating_sub(vcpu);
+
+            // Only the usage beyond the local quota was charged to the parent.
+            let beyond_local = (branch.charged - branch.local).max(0);
             branch.charged -= passed;
             debug_assert!(branch.charged >= 0, "{scope:?} is refunded more than it was charged");
-            passed = if mutants::is(Mutant::KeepRefund) { 0 } else { passed.min(over) };
+            passed = if mutants::is(Mutant::KeepRefund) { 0 } else { passed.min(beyond_local) };
             record_use(branch, 0, now);
         }
     }
@@ -230,6 +237,7 @@ impl QuotaTree {
     /// Returns the number of further vCPUs that the account `scope` may have. The result is negative if the usage
     /// exceeds the quota.
     pub(super) fn available(&self, scope: &Scope, now: Now) -> i64 {
+        // Walk down from the region. At each level, `available` is what the parent can still provide.
         let mut available = 0;
         for scope in scope.path() {
             let Some(branch) = self.branches.get(&scope) else {
@@ -242,16 +250,19 @@ impl QuotaTree {
                 available = branch.subtree - branch.charged;
                 continue;
             }
-            let own = (branch.local - branch.charged).max(0);
-            let own = if mutants::is(Mutant::LendLocal) { 0 } else { own };
-            let lent = branch.subtree - branch.local - (branch.charged - branch.local).max(0);
-            let upward = match branch.borrowing_limit() {
-                Some(limit) => available.min(lent + limit),
+
+            let unused_local = (branch.local - branch.charged).max(0);
+            let unused_local = if mutants::is(Mutant::LendLocal) { 0 } else { unused_local };
+            let unused_lendable = branch.subtree - branch.local - (branch.charged - branch.local).max(0);
+            let from_parent = match branch.borrowing_limit() {
+                Some(limit) => available.min(unused_lendable + limit),
                 None => available,
             };
+
             // The part that the account never lends is always available to it, however much other accounts use.
-            available = if own > 0 { own + upward.max(0) } else { upward };
+            available = if unused_local > 0 { unused_local + from_parent.max(0) } else { from_parent };
         }
+
         match self.region_headroom() {
             Some(headroom) => available.min(headroom),
             None => available,
@@ -290,35 +301,40 @@ impl QuotaTree {
 
     /// Returns every account that blocks a grant of `vcpu` vCPUs to `scope`, with the reason, from the region down.
     pub(super) fn obstacles(&self, scope: &Scope, vcpu: u64, now: Now) -> Vec<(Scope, GrantObstacle)> {
-        let path = scope.path();
+        let empty = Branch::default();
         let mut obstacles = Vec::new();
+
+        // Walk up to the region. `wanted` is the part of the grant that reaches each level.
         let mut wanted = signed(vcpu);
-        for scope in path.iter().rev() {
-            let none = Branch::default();
-            let branch = self.branches.get(scope).unwrap_or(&none);
+        for scope in scope.path().iter().rev() {
+            let branch = self.branches.get(scope).unwrap_or(&empty);
             if is_used_up(branch, now) {
                 obstacles.push((scope.clone(), GrantObstacle::Budget));
             }
+
             let used = branch.charged;
+            let exceeds = |limit: i64| wanted > 0 && used + wanted > limit;
             if *scope == Scope::Region {
+                // The region's limit counts all usage, including what its accounts never lend.
                 let total = signed(branch.usage.total());
                 let max = branch.allowance.and_then(|allowance| allowance.most()).map(signed);
-                match max {
-                    Some(limit) if total + signed(vcpu) > limit => {
-                        obstacles.push((scope.clone(), GrantObstacle::Limit { limit, used: total }));
-                    }
-                    _ if wanted > 0 && used + wanted > branch.subtree => {
-                        obstacles.push((scope.clone(), GrantObstacle::Lent { all: branch.subtree, used }));
-                    }
-                    _ => {}
+                if let Some(limit) = max
+                    && total + signed(vcpu) > limit
+                {
+                    obstacles.push((scope.clone(), GrantObstacle::Limit { limit, used: total }));
+                } else if exceeds(branch.subtree) {
+                    obstacles.push((scope.clone(), GrantObstacle::Lent { all: branch.subtree, used }));
                 }
-            } else if let Some(limit) =
-                branch.max_allowed().filter(|limit| wanted > 0 && used + wanted > *limit)
+            } else if let Some(limit) = branch.max_allowed()
+                && exceeds(limit)
             {
                 obstacles.push((scope.clone(), GrantObstacle::Limit { limit, used }));
             }
-            wanted = (wanted - (branch.local - branch.charged).max(0)).max(0);
+
+            let unused_local = (branch.local - branch.charged).max(0);
+            wanted = (wanted - unused_local).max(0);
         }
+
         obstacles.reverse();
         obstacles
     }
@@ -327,33 +343,36 @@ impl QuotaTree {
     /// would borrow, and how much relative to their weight, now and recently. If `lately` is `None`, only current usage
     /// counts.
     pub(super) fn compute_standing(&self, scope: &Scope, vcpu: u64, lately: Option<Now>) -> Standing {
-        let none = Branch::default();
-        let of = |scope: &Scope| self.branches.get(scope).unwrap_or(&none);
-        let level = |branch: &Branch, passed: i64, parent: &Branch| {
-            let borrowed = (branch.charged + passed - branch.subtree).max(0) as u128;
-            let lately = lately.map_or(0, |now| branch.history.average_milli(now.time).into());
+        let empty = Branch::default();
+        let find_branch = |scope: &Scope| self.branches.get(scope).unwrap_or(&empty);
+        let root = find_branch(&Scope::Region);
+
+        // Ranks an account among the children of `parent`, once `added` more vCPUs are charged to it.
+        let rank = |branch: &Branch, added: i64, parent: &Branch| {
+            let borrowed = (branch.charged + added - branch.subtree).max(0) as u128;
+            let borrowed_lately = lately.map_or(0, |now| branch.history.average_milli(now.time).into());
             let weight = branch.allowance.map_or(1, |allowance| allowance.weight);
-            let over = borrowed * 1000 + lately;
+            let over = borrowed * 1000 + borrowed_lately;
             (borrowed > 0, Ratio { over, under: parent.subtree.max(1) as u128 * u128::from(weight) })
         };
-        let passes = |branch: &Branch| (signed(vcpu) - (branch.local - branch.charged).max(0)).max(0);
-        let root = of(&Scope::Region);
-        match (scope, scope.parent()) {
-            (Scope::Team(..), Some(workspace)) => {
-                let team = of(scope);
-                let workspace = of(&workspace);
-                let own = level(team, signed(vcpu), workspace);
-                Standing { workspace: level(workspace, passes(team), root), own }
-            }
-            _ => {
-                let branch = of(scope);
-                let workspace = level(branch, signed(vcpu), root);
-                // Usage without a team competes with the teams' usage, and all of it counts as borrowed.
-                let over = u128::from(self.without_team(scope, branch) + vcpu) * 1000;
-                let own = (true, Ratio { over, under: branch.subtree.max(1) as u128 });
-                Standing { workspace, own }
-            }
+
+        if let (Scope::Team(..), Some(workspace)) = (scope, scope.parent()) {
+            let team = find_branch(scope);
+            let workspace = find_branch(&workspace);
+            let own = rank(team, signed(vcpu), workspace);
+
+            // Only what exceeds the team's unused local quota reaches its workspace.
+            let passed_up = (signed(vcpu) - (team.local - team.charged).max(0)).max(0);
+            return Standing { workspace: rank(workspace, passed_up, root), own };
         }
+
+        let branch = find_branch(scope);
+        let workspace = rank(branch, signed(vcpu), root);
+
+        // Usage without a team competes with the teams' usage, and all of it counts as borrowed.
+        let over = u128::from(self.without_team(scope, branch) + vcpu) * 1000;
+        let own = (true, Ratio { over, under: branch.subtree.max(1) as u128 });
+        Standing { workspace, own }
     }
 
     /// Returns the number of vCPUs used by those pools of the workspace `scope` that have no team.
@@ -370,12 +389,15 @@ impl QuotaTree {
             *scope != Scope::Region && branch.allowance.is_some_and(|allowance| allowance.nominal > 0)
         };
         self.has_owners = self.branches.iter().any(owns);
+
+        // In reverse order, children come before their parents.
         let scopes: Vec<Scope> = self.branches.keys().rev().cloned().collect();
         let mut sums: BTreeMap<Scope, ChildSums> = BTreeMap::new();
-        // In reverse order, children come before their parents.
         for scope in scopes {
             let children = sums.remove(&scope).unwrap_or_default();
             let Some(branch) = self.branches.get_mut(&scope) else { continue };
+
+            // An account owns at least what its children own together.
             let allowance = branch.allowance.filter(|allowance| !allowance.is_without_amount());
             let nominal = match allowance {
                 Some(allowance) => signed(allowance.nominal),
@@ -386,9 +408,11 @@ impl QuotaTree {
             branch.subtree = whole - children.nominal + children.lendable;
             let lending = branch.allowance.and_then(|allowance| allowance.lending_limit);
             branch.local = lending.map_or(0, |limit| (branch.subtree - signed(limit)).max(0));
+
             let used = signed(branch.usage.total());
             branch.charged = used - children.used + children.passed_up;
             record_use(branch, 0, now);
+
             if let Some(parent) = scope.parent() {
                 let siblings = sums.entry(parent).or_default();
                 siblings.nominal += whole;
@@ -406,6 +430,7 @@ impl QuotaTree {
             .filter(|(scope, branch)| **scope != Scope::Region && is_idle(branch, now))
             .map(|(scope, _)| scope.clone())
             .collect();
+
         for scope in idle.into_iter().rev() {
             let is_parent = self.branches.keys().any(|other| other.parent().as_ref() == Some(&scope));
             if !is_parent {
@@ -420,8 +445,10 @@ fn is_idle(branch: &Branch, now: Now) -> bool {
 }
 
 fn is_used_up(branch: &Branch, now: Now) -> bool {
+    if mutants::is(Mutant::EndlessBudget) {
+        return false;
+    }
     let budget = branch.allowance.and_then(|allowance| allowance.budget);
-    let budget = budget.filter(|_| !mutants::is(Mutant::EndlessBudget));
     budget.is_some_and(|budget| branch.spent.is_used_up(&budget, now))
 }
 

@@ -145,7 +145,10 @@ impl State {
     /// Returns a hash that is equal for runs which choose among the same offers by the same rules, or 0 without offers.
     pub(crate) fn hash_offers(&self, id: RunId) -> u64 {
         let offers = self.list_offers(id);
-        let Some(settings) = self.settings(id).filter(|_| !offers.is_empty()) else { return 0 };
+        if offers.is_empty() {
+            return 0;
+        }
+        let Some(settings) = self.settings(id) else { return 0 };
 
         let bound = settings.price_bound;
         let rules = [bound.max.unwrap_or(0), bound.is_stated.into(), (settings.resumes == Some(true)).into()];

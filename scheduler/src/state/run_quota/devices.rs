@@ -103,6 +103,7 @@ impl OccupiedDevices {
         };
         let part = u64::from(first.resources.gpu_milli);
 
+        // Separate the fractions that have a device from those that have none yet.
         let mut added: BTreeMap<(NodeId, usize), u64> = BTreeMap::new();
         let mut unplaced = 0;
         for holding in holdings {
@@ -112,6 +113,7 @@ impl OccupiedDevices {
             }
         }
 
+        // A placed fraction needs quota only if it is the account's first on its device.
         let mut needed = 0;
         for (device, amount) in added {
             let before = self.sums.get(&device).copied().unwrap_or(0);
@@ -121,6 +123,7 @@ impl OccupiedDevices {
             return DeviceRequest { needed, available: if needed <= free { u64::MAX } else { 0 } };
         }
 
+        // The others first fill what the account's own fractions leave, and are then packed on new devices.
         let mut beside_own = 0;
         if !first.needs_empty_devices {
             beside_own = self.sums.values().map(|sum| find_remainder(*sum) / part).sum();
@@ -200,14 +203,17 @@ impl RunQuotas {
         bound: UseBound,
     ) -> (UseBound, u64) {
         let meter = &self.meters[at];
-        let Some(devices) = self.find_limited_devices().filter(|_| meter.scope().unit.is_gpus()) else {
+        let Some(devices) = self.find_limited_devices() else { return (bound, 0) };
+        if !meter.scope().unit.is_gpus() {
             return (bound, 0);
-        };
+        }
+
         let is_counted = |holding: &Holding<'_>| {
             is_fraction(&holding.resources) && meter.measure(subject, &[*holding]) > 0
         };
         let fractions = Vec::from_iter(holdings.iter().copied().filter(is_counted));
 
+        // An account also uses what its fractions leave of their devices.
         let name = if matches!(bound.level, AccountLevel::User) { subject.user } else { subject.team };
         let account = devices.find(at, bound.level, name);
         let used = bound.used + account.remainder;
@@ -218,6 +224,7 @@ impl RunQuotas {
             }
             QuotaCause::Limit(limit) => account.measure_request(&fractions, limit - used),
             QuotaCause::Kept(_) => {
+                // The team may take from what nobody withholds or from its own guarantee, whichever gives it more.
                 let find_team = |team: &str| devices.find(at, AccountLevel::Team, team);
                 let room = meter
                     .measure_lending_room(subject.team, account.remainder, &|team| find_team(team).remainder);
@@ -226,6 +233,7 @@ impl RunQuotas {
                 if own.available > shared.available { own } else { shared }
             }
         };
+
         (UseBound { used, available: bound.available.min(request.available), ..bound }, request.needed)
     }
 

@@ -152,6 +152,7 @@ impl State {
                 running: u64::from(at == 0),
                 ..self.find_holding(run, pool, need, 1, Some(place.node))
             };
+
             // Earlier machine versions require quota for every model of a node that the run does not rule out.
             let is_exact = self.has_reached(migration::REARRANGEMENTS) && !place.devices.is_empty();
             if is_exact {
@@ -190,14 +191,13 @@ impl State {
         if self.exceeds_device_share(attempt) {
             return true;
         }
-        self.find_charge(attempt).is_some_and(|(subject, holding)| {
-            self.run_quota.find_owning_meter(subject.pool, &holding).is_some_and(|meter| {
-                meter.scope().unit.is_gpus()
-                    && meter.measure(&subject, &[holding]) > 0
-                    && self.copy_quota_with_devices().count_occupied(meter, subject.team)
-                        > meter.nominal(subject.team)
-            })
-        })
+
+        let Some((subject, holding)) = self.find_charge(attempt) else { return false };
+        let Some(meter) = self.run_quota.find_owning_meter(subject.pool, &holding) else { return false };
+        if !meter.scope().unit.is_gpus() || meter.measure(&subject, &[holding]) == 0 {
+            return false;
+        }
+        self.copy_quota_with_devices().count_occupied(meter, subject.team) > meter.nominal(subject.team)
     }
 
     /// Returns whether quota would allow the run `id` to start on `node`, or anywhere if that is `None`, once the
@@ -213,6 +213,7 @@ impl State {
         if !self.run_quota.covers(&pool.settings) {
             return true;
         }
+
         let holding =
             Holding { spare_devices: 0, ..self.find_holding(id, pool, run.need, run.members(), node) };
         self.copy_quota_after(ends).count_allowed(&self.find_subject(id, pool), &[holding], self.moment()) > 0
@@ -255,9 +256,8 @@ impl State {
         nodes: &[(NodeId, u32)],
         now: Now,
     ) -> Vec<QuotaObstacle> {
-        let Some((run, pool)) = self.run(id).and_then(|run| Some((run, self.pool(run.pool)?))) else {
-            return Vec::new();
-        };
+        let Some(run) = self.run(id) else { return Vec::new() };
+        let Some(pool) = self.pool(run.pool) else { return Vec::new() };
         let holdings = match nodes {
             [] => vec![self.find_holding(id, pool, run.need, run.members(), None)],
             nodes => self.list_holdings(id, pool, run.need, nodes),
@@ -298,6 +298,7 @@ impl State {
             QuotaUnit::MemoryGib => size.memory_mib.saturating_mul(nodes.into()),
             _ => 0,
         };
+
         let pools = self.pools().filter(|(_, pool)| meter.scope().covers(&pool.settings));
         let amounts = pools.map(|(_, pool)| match &pool.sizes {
             Some(sizes) => sizes.iter().map(|(size, nodes)| measure(size, *nodes)).sum(),
@@ -443,12 +444,8 @@ impl State {
                 && let Some(pool) = self.pool(*pool)
             {
                 let subject = QuotaSubject { team, ..self.find_subject(id, pool) };
-                quota.count(
-                    &subject,
-                    &[Holding { queued: *count, ..Holding::default() }],
-                    sign,
-                    self.moment(),
-                );
+                let holding = Holding { queued: *count, ..Holding::default() };
+                quota.count(&subject, &[holding], sign, self.moment());
             }
         }
     }

@@ -106,8 +106,8 @@ impl Meter {
     pub(super) fn follow_clock_step(&mut self, before: Now, wall: WallMicros) {
         let each_user = self.each_user;
         let groups = self.teams.values_mut().chain([&mut self.everyone]).map(|account| (account, None));
-        for (account, inherited) in groups.chain(self.users.values_mut().map(|account| (account, each_user)))
-        {
+        let users = self.users.values_mut().map(|account| (account, each_user));
+        for (account, inherited) in groups.chain(users) {
             if let Some(budget) = account.find_budget(inherited.as_ref()) {
                 account.spent.follow_step(&budget, before, wall);
             }
@@ -154,6 +154,7 @@ impl Meter {
         {
             return 0;
         }
+
         let measure = |holding: &Holding<'_>| match self.scope.unit {
             QuotaUnit::Gpus | QuotaUnit::GpusOfModel(_) => {
                 let max =
@@ -201,6 +202,7 @@ impl Meter {
         if self.is_excepted(subject) {
             return;
         }
+
         let scale = self.scope.unit.scale();
         let unused = MeterAccount::default();
         let accounts = [
@@ -244,11 +246,13 @@ impl Meter {
         if self.is_excepted(subject) {
             return Vec::new();
         }
+
         let accounts = [
             (AccountLevel::Everyone, Some(&self.everyone), None),
             (AccountLevel::Team, self.teams.get(subject.team), None),
             (AccountLevel::User, self.users.get(subject.user), self.each_user.as_ref()),
         ];
+
         let budgets = accounts.into_iter().filter_map(|(level, account, inherited)| {
             let account = account.copied().unwrap_or_default();
             let budget = account.find_budget(inherited)?;
@@ -266,6 +270,7 @@ impl Meter {
     fn find_lending_bound(&self, team: &str) -> Option<UseBound> {
         self.capacity?;
         let kept: u64 = self.list_withheld(team).map(|(_, kept)| kept).sum();
+
         // A double charge moves an amount from `kept` to `used`, which must not lift the bound.
         let hidden = self.withheld_before_claims.iter().filter(|(owner, _)| *owner != team);
         let withheld = kept.max(hidden.map(|(_, kept)| kept).sum());
@@ -454,11 +459,11 @@ impl Meter {
             }
             QuotaHolder::EachUser => {
                 let before = std::mem::replace(&mut self.each_user, change.allowance);
-                let [before, after] = [before, change.allowance].map(|allowance| period(allowance?.budget));
-                if before != after {
-                    for account in
-                        self.users.values_mut().filter(|account| account.find_budget(None).is_none())
-                    {
+                let old_period = period(before.and_then(|allowance| allowance.budget));
+                let new_period = period(change.allowance.and_then(|allowance| allowance.budget));
+                if old_period != new_period {
+                    let heirs = self.users.values_mut().filter(|account| account.find_budget(None).is_none());
+                    for account in heirs {
                         account.spent = BudgetUse::default();
                     }
                 }
@@ -518,6 +523,7 @@ impl Meter {
         for (user, account) in &self.users {
             accounts.push(describe(QuotaHolder::User(user.to_string()), account, self.each_user.as_ref()));
         }
+
         accounts
             .retain(|account| account.allowance.is_some() || account.used > 0 || account.spending.is_some());
         accounts

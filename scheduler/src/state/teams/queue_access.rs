@@ -76,6 +76,7 @@ impl State {
         else {
             return Ok(());
         };
+
         let user = principal::user_of(owner);
         if access.users.contains(user)
             || access.teams.iter().any(|team| self.is_member(owner, workspace, team))
@@ -83,6 +84,7 @@ impl State {
         {
             return Ok(());
         }
+
         let pool = self.pool(id).map_or("", |pool| &pool.settings.name);
         Err(AccessDenial::Class(format!(
             "class {class} of pool {pool} is not open to {user}; choose another class, or ask an operator to add you to its \
@@ -96,7 +98,7 @@ impl State {
         let is_chosen = self.has_reached(migration::CURRENT_ACCESS)
             && !run.team().is_empty()
             && !self.has_assigned_team(id, run);
-        is_chosen.then(|| run.team())
+        is_chosen.then_some(run.team())
     }
 
     /// Returns an entry of the owner of the run `id`, in its workspace.
@@ -159,6 +161,7 @@ impl State {
             )),
             Err(AccessDenial::Class(reason)) => Some(reason),
         };
+
         reason.map_or(Ok(()), |reason| Err(Refusal::BadRun { run: run.name.to_string(), reason }))
     }
 

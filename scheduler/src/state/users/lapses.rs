@@ -10,6 +10,7 @@ impl Users {
     /// spared at `wall`.
     pub fn find_lapse(&self, name: &str, wall: WallMicros) -> Option<WallMicros> {
         let user = self.get(name)?;
+
         // Until it is revoked, the server's token is the last owner's, and it never lapses.
         if self.revoked.is_empty() || user.roles.cluster != Some(AccessRole::Owner) {
             return user.lapse();
@@ -45,7 +46,7 @@ impl Users {
                     Some(lifetime) => *lifetime == Millis::NEVER,
                     None => matches!(change, UserChange::SetToken { .. }) && user.counted_from.is_none(),
                 };
-                user.counted_from = (!is_spared).then_some(wall);
+                user.counted_from = if is_spared { None } else { Some(wall) };
             }
             UserChange::AddToken { name, token_name, .. } => {
                 if let Some(token) = self.user_mut(name).ok().and_then(|user| user.tokens.get_mut(token_name))

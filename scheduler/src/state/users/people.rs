@@ -27,6 +27,7 @@ impl Users {
         let plain = format!("{local:.64}").to_ascii_lowercase().replace(|c| !is_plain(c), "-");
         let stem =
             Some(plain.trim_matches(['-', '_', '.'])).filter(|stem| !stem.is_empty()).unwrap_or("user");
+
         let mut name = stem.to_owned();
         let mut number = 1;
         while !self.is_free(&name) {
@@ -77,6 +78,7 @@ impl Users {
         check_name("name of a token", &new.token_name)?;
         new.rights.check_names()?;
         self.check_token(&new.token)?;
+
         match self.of_person(&new.person) {
             Some((name, _)) if name == new.name => {}
             None if self.is_free(&new.name) => {
@@ -86,11 +88,14 @@ impl Users {
             Some(_) | None => return Err(Refusal::UserExists(new.name.clone())),
         }
         self.set_group_rights(&new.name, &new.person, &new.rights)?;
+
         let user = self.user_mut(&new.name)?;
+
         // Drop expired tokens first, so that extending the user's expiry does not revive them.
         user.drop_expired_tokens(wall);
         user.expires = Some(wall.after(AFTER_SIGN_IN));
         user.evict_oldest_sign_in();
+
         let expires = wall.after(new.lifetime.min(new.longest));
         let ends = if new.refresh_token.is_empty() { expires } else { wall.after(new.longest) };
         let sign_in = Some(SignIn {

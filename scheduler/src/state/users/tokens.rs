@@ -45,11 +45,13 @@ impl Users {
         check_name("name of a token", token_name)?;
         self.check_token(&token.digest)?;
         let user = self.user_mut(name)?;
+
         let mut changed = user.clone();
         changed.drop_expired_tokens(token.created);
         if token_name == DEFAULT_TOKEN || changed.tokens.insert(token_name.to_owned(), token).is_some() {
             return Err(Refusal::TokenExists { user: name.to_owned(), token: token_name.to_owned() });
         }
+
         check_limit(
             "the number of tokens of a user",
             changed.tokens.values().filter(|token| token.sign_in.is_none()).count() as u64,

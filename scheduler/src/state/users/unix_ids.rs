@@ -37,7 +37,10 @@ impl State {
     pub fn find_tenant(&self, principal: &str) -> Option<Tenant> {
         let name = principal::user_of(principal);
         let id = *self.users.unix_ids.get(name)?;
-        self.confines(principal).then(|| Tenant { name: name.into(), id })
+        if !self.confines(principal) {
+            return None;
+        }
+        Some(Tenant { name: name.into(), id })
     }
 
     /// Gives the user `name` a Unix id, unless the user has one.

@@ -49,12 +49,10 @@ impl State {
                     self.announce_stop(slot.run, cause, reason);
                 }
                 What::Requeued { slot, reason, report, .. } => {
+                    // An attempt that was lost without a report is announced as evicted.
                     let loss = report.is_none().then_some(StopCause::Evicted);
-                    self.announce_stop(
-                        slot.run,
-                        requeue_reason::cause(reason).or(loss),
-                        reason.trim_start_matches("stopped: "),
-                    );
+                    let cause = requeue_reason::cause(reason).or(loss);
+                    self.announce_stop(slot.run, cause, reason.trim_start_matches("stopped: "));
                 }
                 What::Ended { slot, ending: Ending::Failed, report, .. } => {
                     self.announce_failed_element(slot.run, &report.end.to_string());
@@ -91,6 +89,7 @@ impl State {
         let Some(run) = self.run(id).filter(|run| run.ended.is_none()) else { return };
         let size = run.elastic().map(|_| run.elements.count());
         let waited = self.now.since(run.queued);
+
         // The later elements of an array wait for the earlier ones, which is no late start of the array.
         let counts = run.elements.counts();
         let is_first =
@@ -100,6 +99,8 @@ impl State {
                 if waited >= LONG_WAIT { &["run.started", "run.started_late"] } else { &["run.started"] };
             self.announce(id, kinds, &format!("it waited for {}", format_span(waited.0)), Millis(0));
         }
+
+        // An elastic run that starts with another size than last time has been resized.
         let Some(size) = size else { return };
         let mut announced = self.take_announced(id);
         let before = announced.size.replace(size);
@@ -175,6 +176,7 @@ impl State {
         if of_run.map_or(person.wants(kind), |events| events.contains(kind)) {
             return Some(EventReach::AllAddresses);
         }
+
         // A run that was to handle a failure is cancelled whenever all goes well, which is no news.
         let is_default = self.has_reached(migration::SORTED_REFUSALS)
             && is_reader_default(of_run.or(person.subscription.events.as_ref()), kind)
@@ -206,6 +208,7 @@ impl State {
         if due.is_empty() {
             return;
         }
+
         let speaker = self.find_announcing_run(id);
         let mut announced = self.take_announced(speaker);
         announced.kinds.extend(kinds.iter().map(|kind| ((*kind).to_owned(), self.now)));
@@ -220,19 +223,20 @@ impl State {
         if source != id {
             event.data.insert("step".to_owned(), self.run(source)?.name.to_string());
         }
+
         for kind in kinds {
             let keys = self.list_naming_webhooks(&workspace, kind);
-            self.webhooks.enqueue_for(
-                keys,
-                WebhookEvent { kind: (*kind).to_owned(), ..event.clone() },
-                self.wall,
-            );
+            let named = WebhookEvent { kind: (*kind).to_owned(), ..event.clone() };
+            self.webhooks.enqueue_for(keys, named, self.wall);
         }
+
+        // The owner gets the event once, under the first name that they have chosen.
         let (kind, reach) = kinds.iter().find_map(|kind| Some((*kind, self.find_reach(id, kind)?)))?;
         kind.clone_into(&mut event.kind);
         if reach == EventReach::Readers {
             event.data.insert(WebhookEvent::FOR_READERS.to_owned(), String::new());
         }
+
         // The id keeps the message from quoting the logs of a later run with the same name.
         event.data.extend([("workspace".to_owned(), workspace), ("run_id".to_owned(), id.0.to_string())]);
         let own = self.settings(id).and_then(|settings| settings.notifications.clone()).unwrap_or_default();

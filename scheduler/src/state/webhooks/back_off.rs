@@ -85,6 +85,7 @@ impl WebhookQueue {
         if self.back_offs.is_empty() {
             return;
         }
+
         let back_offs = Arc::make_mut(&mut self.back_offs.0);
         back_offs.remove(&BackOffSubject::Message(number));
         let recipient = find_recipient(&message);

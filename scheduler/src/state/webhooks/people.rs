@@ -77,15 +77,21 @@ impl Subscriber {
     /// Applies the rate limit. The first event that exceeds it is replaced by a notice.
     fn limit_rate(&mut self, event: WebhookEvent, now: Millis) -> Option<WebhookEvent> {
         if now >= self.window_end {
-            (self.window_end, self.queued_in_window, self.is_warned) = (now.after(RATE_WINDOW), 0, false);
+            self.window_end = now.after(RATE_WINDOW);
+            self.queued_in_window = 0;
+            self.is_warned = false;
         }
         if self.queued_in_window < find_hourly_limit(&event.kind) {
             self.queued_in_window += 1;
             return Some(event);
         }
+
         self.suppressed += 1;
-        (!std::mem::replace(&mut self.is_warned, true))
-            .then(|| WebhookEvent::new("notifications.limited", &[]))
+        if self.is_warned {
+            return None;
+        }
+        self.is_warned = true;
+        Some(WebhookEvent::new("notifications.limited", &[]))
     }
 }
 
@@ -137,6 +143,7 @@ impl State {
     pub(super) fn notify_person(&mut self, user: &str, event: WebhookEvent, emails: &[String]) {
         let Some(person) = self.webhooks.notifications.find_mut(user) else { return };
         let Some(event) = person.limit_rate(event, self.now) else { return };
+
         let mut copies = Vec::new();
         for address in emails {
             let mut copy = event.clone();
@@ -149,12 +156,12 @@ impl State {
         if person.subscription.webhook.is_some() {
             copies.push((PersonalChannel::Webhook, event));
         }
+
         for (channel, event) in copies {
             self.webhooks.last += 1;
             let queue = person.queues.entry(channel).or_default();
-            queue
-                .messages
-                .insert(self.webhooks.last, WebhookMessage { happened: self.wall, event: Arc::new(event) });
+            let message = WebhookMessage { happened: self.wall, event: Arc::new(event) };
+            queue.messages.insert(self.webhooks.last, message);
             queue.drop_oldest_while(|waiting, _| waiting > MAX_WAITING);
         }
     }
@@ -162,18 +169,7 @@ impl State {
     pub(super) fn apply_notification(&mut self, command: &NotificationCommand) -> Result<Outcome, Refusal> {
         match command {
             NotificationCommand::Subscribe { user, subscription, secrets_key } => {
-                if let Some(key) = secrets_key {
-                    self.secrets.set_key(key)?;
-                }
-                // The entry stays without settings too, so that removing them does not reset the rate limit.
-                let person = self.webhooks.notifications.add_person(user);
-                person.subscription = subscription.clone().unwrap_or_default();
-                if subscription.is_none() {
-                    person.queues.clear();
-                } else if person.subscription.webhook.is_none() {
-                    person.queues.remove(&PersonalChannel::Webhook);
-                }
-                self.webhooks.notifications.end_back_off(user);
+                self.subscribe(user, subscription.as_ref(), secrets_key.as_deref())?;
             }
             NotificationCommand::Test { user } => {
                 self.notify_person(user, WebhookEvent::new("notifications.test", &[]), &[]);
@@ -205,5 +201,28 @@ impl State {
             }
         }
         Ok(Outcome::Done)
+    }
+
+    /// Replaces the notification settings of `user`, and drops the messages for channels that are gone.
+    fn subscribe(
+        &mut self,
+        user: &str,
+        subscription: Option<&Subscription>,
+        secrets_key: Option<&[u8]>,
+    ) -> Result<(), Refusal> {
+        if let Some(key) = secrets_key {
+            self.secrets.set_key(key)?;
+        }
+
+        // The entry stays without settings too, so that removing them does not reset the rate limit.
+        let person = self.webhooks.notifications.add_person(user);
+        person.subscription = subscription.cloned().unwrap_or_default();
+        if subscription.is_none() {
+            person.queues.clear();
+        } else if person.subscription.webhook.is_none() {
+            person.queues.remove(&PersonalChannel::Webhook);
+        }
+        self.webhooks.notifications.end_back_off(user);
+        Ok(())
     }
 }

@@ -51,6 +51,7 @@ impl ReminderSearch<'_> {
         if workspace.is_some_and(|workspace| !state.list_naming_webhooks(workspace, &event.kind).is_empty()) {
             self.add(&subject, until, None, event);
         }
+
         for (user, person) in state.list_subscribers() {
             let Some(role) = state.users.role(user, workspace) else { continue };
             let is_concerned = match concerned {
@@ -68,13 +69,16 @@ impl ReminderSearch<'_> {
     }
 
     fn find_bookings(&mut self) {
-        let (state, wall) = (self.state, self.now.wall);
+        let state = self.state;
+        let wall = self.now.wall;
         for booking in state.bookings().map(|stored| &stored.booking) {
             let Some(next) = booking.windows.iter().find(|window| window.from > wall) else { continue };
-            let (lead, length) = ((next.from.0 - wall.0) / 1000, (next.until.0 - next.from.0) / 1000);
+            let lead = (next.from.0 - wall.0) / 1000;
+            let length = (next.until.0 - next.from.0) / 1000;
             if lead > HOUR_MILLIS {
                 continue;
             }
+
             let is_listed =
                 |user: &str| matches!(&booking.holder, BookingHolder::Users(users) if users.contains(user));
             let (concerned, what) = match &booking.holder {
@@ -82,6 +86,7 @@ impl ReminderSearch<'_> {
                 BookingHolder::Team(team) => (Concerned::Team(team), "it"),
                 _ => (Concerned::Users(&is_listed), "it"),
             };
+
             let reason = format!("{what} begins in {} and lasts {}", format_span(lead), format_span(length));
             let data = [
                 ("workspace", booking.workspace.as_str()),
@@ -89,12 +94,8 @@ impl ReminderSearch<'_> {
                 ("pool", booking.pool.as_str()),
                 ("reason", reason.as_str()),
             ];
-            self.add_for_all(
-                &booking.name,
-                next.from,
-                concerned,
-                &WebhookEvent::new("booking.upcoming", &data),
-            );
+            let event = WebhookEvent::new("booking.upcoming", &data);
+            self.add_for_all(&booking.name, next.from, concerned, &event);
         }
     }
 
@@ -109,6 +110,7 @@ impl ReminderSearch<'_> {
         if percent < NEARLY_USED_PERCENT {
             return;
         }
+
         let renewal = format_span(period.remaining(self.now.wall).0);
         let reason =
             format!("{}% of the budget for {name} is used, and it renews in {renewal}", percent.min(100));
@@ -116,55 +118,55 @@ impl ReminderSearch<'_> {
             "budget.nearly_used",
             &[("workspace", workspace.unwrap_or_default()), ("reason", &reason)],
         );
+
         // The limit is part of the subject, so that a raised budget warns again.
         self.add_for_all(&format!("{name}/{limit}"), period.around(self.now.wall).1, concerned, &event);
     }
 
+    /// Adds reminders for the budgets of run quotas and of quotas of VMs.
     fn find_budgets(&mut self) {
-        let (state, now) = (self.state, self.now);
+        let state = self.state;
+        let now = self.now;
         let measure = |Spending { budget, used, .. }, scale: u64| {
             (used / scale, budget.vcpu_hours.saturating_mul(HOUR_MILLIS), budget.period)
         };
+
         for account in state.run_quota().list_accounts(now) {
-            let (key, Some(spending)) = (&account.key, account.spending) else { continue };
+            let Some(spending) = account.spending else { continue };
+            let key = &account.key;
             let is_holder = |user: &str| matches!(&key.holder, QuotaHolder::User(holder) if holder == user);
             let concerned = match &key.holder {
                 QuotaHolder::Everyone => Concerned::Everyone,
                 QuotaHolder::Team(team) => Concerned::Team(team),
                 _ => Concerned::Users(&is_holder),
             };
-            self.check_budget(
-                &key.to_string(),
-                key.scope.workspace.as_deref(),
-                concerned,
-                measure(spending, key.scope.unit.scale()),
-            );
+            let amounts = measure(spending, key.scope.unit.scale());
+            self.check_budget(&key.to_string(), key.scope.workspace.as_deref(), concerned, amounts);
         }
+
         for key in state.quota.keys() {
             let Some(spending) = state.quota.spending(&key, now) else { continue };
             let concerned = key.team.as_deref().map_or(Concerned::Everyone, Concerned::Team);
             self.check_budget(&key.to_string(), key.workspace.as_deref(), concerned, measure(spending, 1));
         }
+    }
+
+    /// Adds reminders for the monthly spending limits of pools and of provider accounts.
+    fn find_spending_limits(&mut self) {
+        let state = self.state;
+        let wall = self.now.wall;
         for (id, pool) in state.pools() {
             let Some(rented) = state.rentals.pool(id) else { continue };
             let Some(limit) = rented.terms.limits.monthly else { continue };
-            let (name, spent) = (format!("pool {}", pool.settings.name), rented.meter.month(now.wall));
-            self.check_budget(
-                &name,
-                Some(&pool.settings.workspace),
-                Concerned::Everyone,
-                (spent, limit, Period::Month),
-            );
+            let name = format!("pool {}", pool.settings.name);
+            let amounts = (rented.meter.month(wall), limit, Period::Month);
+            self.check_budget(&name, Some(&pool.settings.workspace), Concerned::Everyone, amounts);
         }
+
         for (name, account) in state.rentals.accounts() {
             let Some(limit) = account.terms.limits.monthly else { continue };
-            let spent = account.meter.month(now.wall);
-            self.check_budget(
-                &format!("provider {name}"),
-                None,
-                Concerned::Operators,
-                (spent, limit, Period::Month),
-            );
+            let amounts = (account.meter.month(wall), limit, Period::Month);
+            self.check_budget(&format!("provider {name}"), None, Concerned::Operators, amounts);
         }
     }
 }
@@ -175,6 +177,8 @@ impl State {
         let mut search = ReminderSearch { state: self, now, due: Vec::new() };
         search.find_bookings();
         search.find_budgets();
+        search.find_spending_limits();
+
         let report = WebhookEvent::new("usage.weekly", &[]);
         for (user, person) in self.list_subscribers() {
             if person.subscription.has_weekly_report && person.has_address() {

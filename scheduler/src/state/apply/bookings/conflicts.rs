@@ -20,8 +20,11 @@ fn find_gpu_count(stored: &StoredBooking) -> Option<(u32, Option<&str>)> {
 impl State {
     pub(super) fn check_booking_conflicts(&self, new: &StoredBooking) -> Result<(), Refusal> {
         let others = self.list_pool_bookings(new.pool).filter(|other| other.booking.name != new.booking.name);
-        let others: Vec<&StoredBooking> =
-            others.map(|other| &**other).filter(|_| !mutants::is(Mutant::AcceptOverlap)).collect();
+        let mut others: Vec<&StoredBooking> = others.map(|other| &**other).collect();
+        if mutants::is(Mutant::AcceptOverlap) {
+            others.clear();
+        }
+
         // The booked amount grows only at the start of a window, so checking those moments is enough.
         let windows =
             others.iter().chain([&new]).flat_map(|stored| stored.booking.list_windows_from(self.wall));
@@ -29,14 +32,20 @@ impl State {
             .map(|window| window.from.max(self.wall))
             .filter(|at| new.booking.is_active(*at))
             .collect();
+
         let mut checked = BTreeSet::new();
         for at in moments {
             let active: Vec<&StoredBooking> =
                 others.iter().copied().filter(|other| other.booking.is_active(at)).collect();
-            if checked.insert(active.iter().map(|other| other.booking.name.as_str()).collect::<Vec<_>>())
-                && let Some((others, reason)) =
-                    self.find_overlap(new, &active).or_else(|| self.find_excess(new, &active))
-            {
+
+            // Moments with the same active bookings have the same answer.
+            let names: Vec<&str> = active.iter().map(|other| other.booking.name.as_str()).collect();
+            if !checked.insert(names) {
+                continue;
+            }
+
+            let conflict = self.find_overlap(new, &active).or_else(|| self.find_excess(new, &active));
+            if let Some((others, reason)) = conflict {
                 return Err(Refusal::BookingConflict {
                     booking: new.booking.name.clone(),
                     others,
@@ -50,14 +59,17 @@ impl State {
 
     /// Returns the nodes that a booking names.
     fn list_named_nodes(&self, stored: &StoredBooking) -> BTreeSet<NodeId> {
-        let named = find_gpu_count(stored).is_none().then(|| self.list_booked_parts(stored));
-        named.unwrap_or_default().into_keys().collect()
+        if find_gpu_count(stored).is_some() {
+            return BTreeSet::new();
+        }
+        self.list_booked_parts(stored).into_keys().collect()
     }
 
     /// Returns the name of a booking in `others` that names one of the same nodes as `new`, and a description of the
     /// overlap. Returns `None` if there is no overlap.
     fn find_overlap(&self, new: &StoredBooking, others: &[&StoredBooking]) -> Option<(Vec<String>, String)> {
         let own = self.list_named_nodes(new);
+
         others.iter().find_map(|other| {
             let is_whole_pool =
                 |stored: &StoredBooking| stored.booking.resources == BookedResources::WholePool;
@@ -67,6 +79,7 @@ impl State {
                 let node = *self.list_named_nodes(other).intersection(&own).next()?;
                 self.machines.node(node).map_or_else(|| node.to_string(), |machine| machine.name.to_string())
             };
+
             let name = &other.booking.name;
             Some((vec![name.clone()], format!("booking {name} holds {shared} at the same time")))
         })
@@ -78,13 +91,16 @@ impl State {
         let all = || others.iter().copied().chain([new]);
         let named: BTreeSet<NodeId> = all().flat_map(|stored| self.list_named_nodes(stored)).collect();
         let counts = || all().filter_map(find_gpu_count);
-        let (model, wanted, available) =
-            [None].into_iter().chain(counts().map(|(_, model)| model)).find_map(|model| {
-                let of_model = counts().filter(|(_, other)| model.is_none() || *other == model);
-                let wanted: u64 = of_model.map(|(count, _)| u64::from(count)).sum();
-                let available = self.count_bookable_gpus(new.pool, model, &named);
-                (wanted > available).then_some((model, wanted, available))
-            })?;
+
+        // Check all GPUs together, and then each model that is booked.
+        let mut models = [None].into_iter().chain(counts().map(|(_, model)| model));
+        let (model, wanted, available) = models.find_map(|model| {
+            let of_model = counts().filter(|(_, other)| model.is_none() || *other == model);
+            let wanted: u64 = of_model.map(|(count, _)| u64::from(count)).sum();
+            let available = self.count_bookable_gpus(new.pool, model, &named);
+            (wanted > available).then_some((model, wanted, available))
+        })?;
+
         let names: Vec<String> = others.iter().map(|other| other.booking.name.clone()).collect();
         let kind = model.map_or("GPUs".to_owned(), |model| format!("GPUs of the model {model}"));
         let mut reason =
@@ -109,8 +125,11 @@ impl State {
         if self.machines.has_pool(id) {
             return existing;
         }
-        let kept = u64::from(pool.settings.min_instances.max(pool.is_this_machine().into()));
-        let kept = kept.saturating_sub(without.len() as u64) * u64::from(pool.capacity().gpu_milli / 1000);
+
+        let kept_nodes = u64::from(pool.settings.min_instances.max(pool.is_this_machine().into()));
+        let gpus_per_node = u64::from(pool.capacity().gpu_milli / 1000);
+        let kept = kept_nodes.saturating_sub(without.len() as u64) * gpus_per_node;
+
         // Only an agent can report a VM's GPU model, so a booking for a model counts only existing GPUs.
         if model.is_some() { kept.min(existing) } else { kept }
     }

@@ -33,6 +33,7 @@ struct MeterCheck<'a> {
     booked: Vec<BookedAmount<'a>>,
 }
 
+/// Returns the milliseconds between two times, or 0 if `until` is the earlier one.
 fn measure_span(from: WallMicros, until: WallMicros) -> u64 {
     until.0.saturating_sub(from.0) / 1000
 }
@@ -43,6 +44,7 @@ impl State {
         if !booking.is_personal {
             return Ok(());
         }
+
         let (Some((user, count)), [window]) = (booking.find_personal_terms(), booking.windows.as_slice())
         else {
             return Err(refuse(
@@ -50,12 +52,14 @@ impl State {
                 "a personal booking is for one user and a number of GPUs, and does not repeat",
             ));
         };
+
         let flaw = self
             .find_exceeded_limit(new, user, count, *window)
             .or_else(|| self.find_quota_flaw(new, user, *window));
         flaw.map_or(Ok(()), |reason| Err(refuse(booking, &reason)))
     }
 
+    /// Returns why the booking exceeds the pool's limits on personal bookings, or `None` if it is within them.
     fn find_exceeded_limit(
         &self,
         new: &StoredBooking,
@@ -69,6 +73,7 @@ impl State {
                 "pool {pool} takes no personal bookings; ask an operator to book for you, or to set `personal_bookings`"
             ));
         };
+
         if count > limits.gpus {
             return Some(format!(
                 "it has {count} GPUs, and a person can book at most {} in pool {pool}",
@@ -81,21 +86,24 @@ impl State {
                 "a person can book at most {ahead} ahead in pool {pool}; choose an earlier start"
             ));
         }
+
         // The limit covers all of a person's bookings, or a chain of short ones would defeat it.
-        let (mut length, mut names) = (measure_span(window.from, window.until), Vec::new());
+        let mut length = measure_span(window.from, window.until);
+        let mut names = Vec::new();
         let others = self.list_pool_bookings(new.pool).map(|other| &other.booking);
         for other in others.filter(|other| other.name != new.booking.name && other.is_personal_for(user)) {
-            for its in other.list_windows_from(self.wall) {
-                if new.booking.overlaps(*its) {
+            for other_window in other.list_windows_from(self.wall) {
+                if new.booking.overlaps(*other_window) {
                     return Some(format!(
                         "{user} has booking {} at the same time; change that one instead",
                         other.name
                     ));
                 }
-                length += measure_span(its.from, its.until);
+                length += measure_span(other_window.from, other_window.until);
                 names.push(other.name.as_str());
             }
         }
+
         if let Some(max) = limits.count
             && names.len() >= max as usize
         {
@@ -105,14 +113,20 @@ impl State {
                 names.join(", ")
             ));
         }
-        (length > limits.duration.0).then(|| {
-            let together =
-                if names.is_empty() { String::new() } else { format!(" together with {}", names.join(", ")) };
-            let (length, max) = (format_exact(length), format_exact(limits.duration.0));
-            format!("it lasts {length}{together}, and a person can have at most {max} booked in pool {pool}")
-        })
+        if length <= limits.duration.0 {
+            return None;
+        }
+
+        let together =
+            if names.is_empty() { String::new() } else { format!(" together with {}", names.join(", ")) };
+        let length = format_exact(length);
+        let max = format_exact(limits.duration.0);
+        Some(format!(
+            "it lasts {length}{together}, and a person can have at most {max} booked in pool {pool}"
+        ))
     }
 
+    /// Returns why a run quota of the pool forbids the booking, or `None` if all of them allow it.
     fn find_quota_flaw(&self, new: &StoredBooking, user: &str, window: BookingWindow) -> Option<String> {
         let subject = self.find_booking_subject(user, self.pool(new.pool)?);
         let window = BookingWindow { from: window.from.max(self.wall), ..window };
@@ -120,6 +134,7 @@ impl State {
             (&other.booking.workspace, &other.booking.name) != (&new.booking.workspace, &new.booking.name)
                 && !other.booking.list_windows_from(self.wall).is_empty()
         };
+
         self.run_quota.list_meters(subject.pool).find_map(|meter| {
             let mut booked = vec![self.measure_booked(meter, new)?];
             booked.extend(
@@ -134,6 +149,7 @@ impl State {
         let pool = self.pool(stored.pool)?;
         let user = stored.booking.find_personal_terms().map_or("", |(user, _)| user);
         let subject = self.find_booking_subject(user, pool);
+
         let measure = |resources, node: Option<NodeId>, devices| {
             let names = node.map(|node| self.find_gpu_names(node)).unwrap_or_default();
             meter.measure(
@@ -141,21 +157,25 @@ impl State {
                 &[Holding { resources, elements: 1, names, devices, ..Holding::default() }],
             )
         };
+
         let amount: u64 = if let BookedResources::Gpus { count, model } = &stored.booking.resources {
-            let of_nodes = self.nodes().filter(|(_, node)| node.pool == stored.pool);
-            let of_nodes = of_nodes
+            // The GPUs may come from any node or future VM, so count each as the dearest one.
+            let nodes = self.nodes().filter(|(_, node)| node.pool == stored.pool);
+            let of_nodes = nodes
                 .map(|(id, node)| (node.capacity(pool), Some(id), self.select_gpus(id, model.as_deref(), 0)));
-            let of_vms =
-                (!self.machines.has_pool(stored.pool)).then(|| (pool.capacity(), None, Devices::ALL));
+            let has_vms = !self.machines.has_pool(stored.pool);
+            let of_vms = if has_vms { Some((pool.capacity(), None, Devices::ALL)) } else { None };
             let sizes = of_nodes.chain(of_vms).filter(|(_, _, devices)| !devices.is_empty());
-            let each = sizes.map(|(size, node, devices)| {
-                measure(BookedPart::from_devices(size, Devices::first(1)).resources, node, devices)
+            let per_gpu = sizes.map(|(size, node, devices)| {
+                let one_gpu = BookedPart::from_devices(size, Devices::first(1));
+                measure(one_gpu.resources, node, devices)
             });
-            each.max()?.saturating_mul(u64::from(*count))
+            per_gpu.max()?.saturating_mul(u64::from(*count))
         } else {
             let parts = self.list_booked_parts(stored).into_iter();
             parts.map(|(node, part)| measure(part.resources, Some(node), part.devices)).sum()
         };
+
         let team =
             if let BookingHolder::Team(team) = &stored.booking.holder { team.as_str() } else { subject.team };
         (amount > 0).then_some(BookedAmount { stored, team, amount })
@@ -168,6 +188,7 @@ impl MeterCheck<'_> {
         let find = |holder: QuotaHolder| accounts.iter().find(|account| account.key.holder == holder);
         let QuotaSubject { team, user, .. } = self.subject;
         let own = find(QuotaHolder::User(user.to_owned())).or_else(|| find(QuotaHolder::EachUser));
+
         self.check_account(own, &|one| one.stored.booking.is_personal_for(user))
             .or_else(|| self.check_account(find(QuotaHolder::Team(team.to_owned())), &|one| one.team == team))
             .or_else(|| self.check_account(find(QuotaHolder::Everyone), &|_| true))
@@ -188,38 +209,55 @@ impl MeterCheck<'_> {
         account: Option<&RunQuotaAccount>,
         is_charged: &dyn Fn(&BookedAmount<'_>) -> bool,
     ) -> Option<String> {
-        let RunQuotaAccount { key, limit, spending, .. } = account?;
-        let charged = Vec::from_iter(
-            self.booked.iter().filter(|one| one.stored.booking.is_personal && is_charged(one)),
-        );
+        let account = account?;
+        let RunQuotaAccount { key, limit, .. } = account;
+        let charged = self.booked.iter().filter(|one| one.stored.booking.is_personal && is_charged(one));
+        let charged: Vec<&BookedAmount<'_>> = charged.collect();
+
         let sum_at = |at| {
             charged.iter().filter(|one| one.stored.booking.is_active(at)).map(|one| one.amount).sum::<u64>()
         };
-        let (peak, scale) = (self.list_moments().into_iter().map(sum_at).max()?, key.scope.unit.scale());
-        if let Some(limit) = limit.filter(|limit| peak > *limit) {
-            let (limit, peak) = (limit / scale, peak.div_ceil(scale));
+        let peak = self.list_moments().into_iter().map(sum_at).max()?;
+        if let Some(limit) = *limit
+            && peak > limit
+        {
+            let scale = key.scope.unit.scale();
+            let limit = limit / scale;
+            let peak = peak.div_ceil(scale);
             return Some(format!(
                 "the limit on {key} is {limit}, and {peak} would be booked; book fewer GPUs"
             ));
         }
-        let (spending, now, mut at) = ((*spending)?, self.state.wall, self.window.from);
-        let (period, hour) = (spending.budget.period, scale * HOUR_MILLIS);
+
+        self.check_budget(account, &charged)
+    }
+
+    /// Checks that the `charged` bookings fit the budget of `account` in every period that the window touches.
+    fn check_budget(&self, account: &RunQuotaAccount, charged: &[&BookedAmount<'_>]) -> Option<String> {
+        let key = &account.key;
+        let spending = account.spending?;
+        let period = spending.budget.period;
+        let hour = key.scope.unit.scale() * HOUR_MILLIS;
+        let now = self.state.wall;
+
+        let mut at = self.window.from;
         while at < self.window.until {
             let (start, end) = period.around(at);
+
+            // Only the time that is still to come counts, because the rest is in what has been spent.
             let measure = |one: &&BookedAmount<'_>| {
-                let spans = one
-                    .stored
-                    .booking
-                    .windows
-                    .iter()
-                    .map(|its| measure_span(its.from.max(start).max(now), its.until.min(end)));
+                let windows = one.stored.booking.windows.iter();
+                let spans = windows
+                    .map(|window| measure_span(window.from.max(start).max(now), window.until.min(end)));
                 one.amount.saturating_mul(spans.sum())
             };
             let booked = charged.iter().map(measure).fold(0, u64::saturating_add);
             let spent = if start <= now { spending.used } else { 0 };
             let left = spending.budget.vcpu_hours.saturating_mul(hour).saturating_sub(spent);
+
             if booked > left {
-                let (left, booked) = (left / hour, booked.div_ceil(hour));
+                let left = left / hour;
+                let booked = booked.div_ceil(hour);
                 return Some(format!(
                     "the budget for {key} has {left} hours left in that {period}, and {booked} would be booked; book fewer \
                      GPUs or a shorter time"
@@ -232,7 +270,10 @@ impl MeterCheck<'_> {
 
     /// Checks that what the user's team holds at the time `at` leaves every other team its guarantee.
     fn check_guarantees(&self, accounts: &[RunQuotaAccount], at: WallMicros) -> Option<String> {
-        let (own, mut held) = (self.subject.team, BTreeMap::<&str, u64>::new());
+        let own = self.subject.team;
+
+        // List the other teams that have a guarantee, and then add what each team has booked.
+        let mut held = BTreeMap::<&str, u64>::new();
         for account in accounts {
             if let QuotaHolder::Team(team) = &account.key.holder
                 && team != own
@@ -241,24 +282,32 @@ impl MeterCheck<'_> {
                 held.insert(team, 0);
             }
         }
-        let owners = Some(Vec::from_iter(held.keys().copied())).filter(|owners| !owners.is_empty())?;
+        let owners: Vec<&str> = held.keys().copied().collect();
+        if owners.is_empty() {
+            return None;
+        }
+
         for one in self.booked.iter().filter(|one| one.stored.booking.is_active(at)) {
             *held.entry(one.team).or_default() += one.amount;
         }
+
+        // Each other team keeps its guarantee, or its bookings if those are larger.
         let needed = held.remove(own).unwrap_or(0) + self.measure_lasting_runs(at);
         let of_others: u64 = held.iter().map(|(team, booked)| self.meter.nominal(team).max(*booked)).sum();
         let available = self.measure_capacity().saturating_sub(of_others).max(self.meter.nominal(own));
-        (needed > available).then(|| {
-            let unit = &self.meter.scope().unit;
-            let who = if own.is_empty() { "users without a team".to_owned() } else { format!("team {own}") };
-            format!(
-                "it would take from the guarantee of {}: the bookings and runs of {who} would hold {} {unit} at that time, \
-                 and {} are available to them; book fewer GPUs or another time",
-                owners.join(" or "),
-                needed.div_ceil(unit.scale()),
-                available / unit.scale()
-            )
-        })
+        if needed <= available {
+            return None;
+        }
+
+        let unit = &self.meter.scope().unit;
+        let who = if own.is_empty() { "users without a team".to_owned() } else { format!("team {own}") };
+        Some(format!(
+            "it would take from the guarantee of {}: the bookings and runs of {who} would hold {} {unit} at that time, \
+             and {} are available to them; book fewer GPUs or another time",
+            owners.join(" or "),
+            needed.div_ceil(unit.scale()),
+            available / unit.scale()
+        ))
     }
 
     /// Returns how much of the team's guarantee its running attempts are expected to hold outside bookings at the time
@@ -270,6 +319,7 @@ impl MeterCheck<'_> {
             (wait.0 == 0 || attempt.stated_end() > state.now.after(wait))
                 && !state.is_within_booking(attempt.slot.run, attempt.node, attempt.devices, at)
         });
+
         let charges = lasting.filter_map(|attempt| state.find_charge(attempt));
         let own = charges.filter(|(subject, _)| subject.team == self.subject.team);
         let held: u64 = own.map(|(subject, holding)| self.meter.measure(&subject, &[holding])).sum();
@@ -277,7 +327,8 @@ impl MeterCheck<'_> {
     }
 
     fn measure_capacity(&self) -> u64 {
-        let (state, scope) = (self.state, self.meter.scope());
+        let state = self.state;
+        let scope = self.meter.scope();
         let QuotaUnit::GpusOfModel(model) = &scope.unit else { return state.find_ceiling(self.meter) };
         let nodes = state
             .nodes()

@@ -36,12 +36,14 @@ pub(in crate::state::apply) fn check_range(run: &str, min: u32, range: &Elastici
 impl State {
     /// Returns whether an elastic run may be stopped in order to grow or to shrink, as `cause` says.
     pub(in crate::state::apply) fn allows_resize(&self, run: &Run, cause: StopCause) -> bool {
-        let Some(elastic) = run.elastic().filter(|_| self.list_steady_members(run).is_some()) else {
+        let Some(elastic) = run.elastic() else { return false };
+        if self.list_steady_members(run).is_none() {
             return false;
-        };
+        }
         if cause == StopCause::Shrinking {
             return run.elements.count() > elastic.min;
         }
+
         // A client may have held the run since this was planned, in which case it would not restart.
         elastic.find_growth_pause(self.now).is_none() && !run.elements.is_held()
     }
@@ -53,20 +55,26 @@ impl State {
         by: Option<RunId>,
         context: &mut ApplyContext<'_>,
     ) -> Option<()> {
-        let (run, now) = (self.run(id)?, self.now);
-        let (elastic, members) = (run.elastic()?, self.list_steady_members(run)?);
+        let run = self.run(id)?;
+        let now = self.now;
+        let elastic = run.elastic()?;
+        let members = self.list_steady_members(run)?;
         let cause = if by.is_some() { StopCause::Shrinking } else { StopCause::Growing };
         let is_waiting = |by| self.run(by).is_some_and(|by| by.startable() > 0);
         if !self.allows_resize(run, cause) || !by.is_none_or(is_waiting) {
             return None;
         }
+
+        // The run keeps the places of its first members, up to its minimum.
         let mut kept: BTreeMap<NodeId, u32> = BTreeMap::new();
         for attempt in members.iter().take(elastic.min as usize) {
             *kept.entry(attempt.node).or_default() += 1;
         }
+
         let fences: Vec<Fence> = run.elements.placed().map(|(_, fence)| fence).collect();
         self.stop_attempts(&fences, &StopRequest { by, ..StopRequest::new(cause) }, context);
         self.runs.get_mut(id)?.elastic_mut()?.record_resize(now);
+
         // If one of these nodes is being drained, no claim is created and the run waits in the queue.
         if !mutants::is(Mutant::ResizeWithoutClaim) {
             self.add_claim(id, &Vec::from_iter(kept), context);
@@ -100,22 +108,26 @@ impl State {
         context: &mut ApplyContext<'_>,
     ) -> Option<()> {
         let run = self.runs.get_mut(attempt.slot.run).filter(|run| run.elastic().is_some())?;
+
         // The new checkpoint may allow the run to grow, so replan its pool.
         context.touch(IndexUpdate::Pool(run.pool));
-        let (size, extras) = (run.elements.count(), run.terms.as_mut()?);
+
+        let size = run.elements.count();
+        let extras = run.terms.as_mut()?;
+
         // Drop the checkpoints of ranks that the run no longer has, as history does. Every checkpoint of this attempt
         // includes their files.
         extras.checkpoints.retain(|rank, _| *rank < size);
+
         // In many gangs only some members save checkpoints, so the lowest of those ranks represents the run.
         let (lowest, _) = extras.checkpoints.iter().find(|(_, kept)| !kept.lacks_save)?;
         if *lowest != attempt.slot.element {
             return None;
         }
-        extras.elastic.as_mut()?.record_checkpoint(
-            saved?.since(attempt.saved),
-            size,
-            attempt.stopping.is_some(),
-        );
+
+        let elastic = extras.elastic.as_mut()?;
+        let interval = saved?.since(attempt.saved);
+        elastic.record_checkpoint(interval, size, attempt.stopping.is_some());
         Some(())
     }
 }

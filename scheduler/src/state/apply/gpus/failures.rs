@@ -26,6 +26,7 @@ impl State {
         if !report.end.may_be_caused_by_gpu() || !self.has_reached(migration::GPU_FAILURES) {
             return None;
         }
+
         let attempt = self.attempts.get(&report.fence).filter(|attempt| attempt.stopping.is_none())?;
         let slot = attempt.slot;
         let run = self.runs.get(slot.run)?;
@@ -33,15 +34,19 @@ impl State {
             run.gang()?;
             run.elements.placed().find_map(|(_, fence)| self.describe_broken_gpu(self.attempts.get(&fence)?))
         })?;
+
+        // The members of a gang share one count.
         let element = if run.gang().is_some() { 0 } else { slot.element };
         let counts = &mut self.runs.get_mut(slot.run)?.terms.get_or_insert_default().past.gpu_failures;
         let count = counts.remove(&element).unwrap_or(0) + 1;
+
         let mut report = report.clone();
         if count <= agreed::GPU_FAILURES {
             counts.insert(element, count);
             report.end = End::System { reason: format!("{fault} (the command: {})", report.end) };
             return Some(GpuFailure { report, suspect: None });
         }
+
         report.notes.push(format!(
             "{fault}. GPUs broke under this program {count} times, so the failure counts as its own, and any retries and \
              waiting elements are kept on hold until the run is released"

@@ -39,11 +39,14 @@ impl State {
             IndexUpdate::Run(id) | IndexUpdate::Settings(id, _) | IndexUpdate::Moved(id, _) => Some(*id),
             _ => None,
         });
+
+        // Update the lists of waiting runs for the runs that this entry has touched.
         let mut due: BTreeSet<RunId> = touched.filter(|id| self.has_optional_gpu(*id)).collect();
         for id in &due {
             self.file_optional_gpu_run(*id);
         }
 
+        // If a pool's supply has changed, all its waiting runs are affected.
         let pools = Vec::from_iter(self.optional_gpus.iter().map(|(pool, _)| pool));
         for pool in pools {
             let supply = self.find_gpu_supply(pool);
@@ -102,6 +105,8 @@ impl State {
             if in_service.iter().any(|device| node.gpus.free()[device] == Gpus::WHOLE) {
                 return GpuSupply::Available;
             }
+
+            // A GPU that is in use can be expected only if it is optional for its holder too.
             for (_, attempt) in self.attempts_on(node_id) {
                 let holder = attempt.slot.run;
                 if attempt.devices.intersection(in_service).is_empty() || !self.has_optional_gpu(holder) {
@@ -113,13 +118,17 @@ impl State {
                 parents.insert(holder);
             }
         }
+
         if parents.is_empty() { GpuSupply::Unavailable } else { GpuSupply::HeldByParents(parents) }
     }
 
     fn adapt_gpu_need(&mut self, id: RunId, context: &mut ApplyContext<'_>) {
         let Some(run) = self.run(id) else { return };
-        let runs = self.optional_gpus.get(&run.pool).filter(|runs| runs.waiting.contains(&id));
-        let (Some(runs), Need::Part(mut part)) = (runs, run.need) else { return };
+        let Need::Part(mut part) = run.need else { return };
+        let Some(runs) = self.optional_gpus.get(&run.pool).filter(|runs| runs.waiting.contains(&id)) else {
+            return;
+        };
+
         let can_expect = match &runs.supply {
             GpuSupply::Available => true,
             GpuSupply::HeldByParents(parents) => !self.trees.ancestors(id).any(|run| parents.contains(&run)),

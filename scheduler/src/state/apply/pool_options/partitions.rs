@@ -175,6 +175,7 @@ impl State {
                 ));
             }
         }
+
         if !submit.settings.machines.only.is_empty() && self.are_all_unsuitable(id, pool, submit) {
             let labels =
                 if submit.settings.require.is_empty() { "" } else { " and the labels that it requires" };

@@ -32,12 +32,14 @@ impl State {
     ) -> CommandReply {
         let run = self.run(id).ok_or_else(|| Refusal::UnknownRun(id.to_string()))?;
         let name = run.name.to_string();
-        let mut repairs = settings
-            .iter()
-            .filter_map(|setting| if let RunSetting::Repair(repair) = setting { Some(repair) } else { None });
+        let mut repairs = settings.iter().filter_map(|setting| match setting {
+            RunSetting::Repair(repair) => Some(repair),
+            _ => None,
+        });
         let (Some(repair), None) = (repairs.next(), repairs.next()) else {
             return Err(refuse(run, "a change can have only one repair; combine them"));
         };
+
         let changes_place = repair.pool.is_some()
             || repair.class.is_some()
             || repair.partitions.is_some()
@@ -54,21 +56,27 @@ impl State {
                 "a pipeline or a child run keeps its pool, class, start and dependencies; submit it again",
             ));
         }
-        repair.members.map_or(Ok(()), |members| self.check_new_members(id, run, members))?;
-        let after =
-            repair.after.as_deref().map(|after| self.check_new_prerequisites(id, run, after)).transpose()?;
-        let mut settings = settings.to_vec();
-        let place = if changes_place {
-            let (pool, job) = self.admit_again(id, run, repair, &settings)?;
-            settings.extend([
-                RunSetting::Priority(job.priority),
-                RunSetting::ExpectedTime(job.scheduling.expected_time),
-            ]);
-            Some((pool, job))
-        } else {
-            context.user().map_or(Ok(()), |user| self.check_changed_limits(id, &settings, user))?;
-            None
+
+        if let Some(members) = repair.members {
+            self.check_new_members(id, run, members)?;
+        }
+        let after = match &repair.after {
+            Some(after) => Some(self.check_new_prerequisites(id, run, after)?),
+            None => None,
         };
+
+        // A new place brings its own defaults and limits. Otherwise those of the present pool apply.
+        let mut settings = settings.to_vec();
+        let mut place = None;
+        if changes_place {
+            let (pool, job) = self.admit_again(id, run, repair, &settings)?;
+            settings.push(RunSetting::Priority(job.priority));
+            settings.push(RunSetting::ExpectedTime(job.scheduling.expected_time));
+            place = Some((pool, job));
+        } else if let Some(user) = context.user() {
+            self.check_changed_limits(id, &settings, user)?;
+        }
+
         self.change_run_settings(id, &name, &settings, context)?;
         if let Some((pool, job)) = place {
             if let Some(count) = repair.members
@@ -84,6 +92,7 @@ impl State {
         if let Some(begin) = repair.begin {
             self.replace_begin(id, begin);
         }
+
         context.touch(IndexUpdate::Run(id));
         Ok(Outcome::Done)
     }
@@ -117,6 +126,7 @@ impl State {
         changes: &[RunSetting],
     ) -> Result<(PoolId, Submit), Refusal> {
         let mut submit = self.rebuild_job(id, run);
+
         // Partitions belong to their pool, and do not follow the run to another.
         let leaves_pool = repair
             .pool
@@ -126,9 +136,12 @@ impl State {
         submit.settings.reset_partitions(repair.partitions.as_ref().unwrap_or(&kept));
         submit.pool = repair.pool.clone().or(submit.pool);
         submit.count = repair.members.unwrap_or(submit.count);
+
         if let Some(class) = &repair.class {
-            submit.settings.class = (!class.is_empty()).then(|| class.clone());
+            submit.settings.class = if class.is_empty() { None } else { Some(class.clone()) };
         }
+
+        // The other changes of the same command are checked together with the repair.
         for change in changes {
             match change {
                 RunSetting::Priority(priority) => {
@@ -143,6 +156,7 @@ impl State {
                 _ => {}
             }
         }
+
         let pool = self.find_permitted_pool(run.workspace, &submit)?;
         if pool != run.pool && !self.may_choose_pool(pool) {
             return Err(refuse(run, "that pool takes no runs from other pools now; choose another"));
@@ -150,6 +164,7 @@ impl State {
         if submit.settings.selects_machines() {
             self.check_pool_has_labels(run.workspace, &submit)?;
         }
+
         // The run must not count against the limits on queued runs twice.
         let mut without = self.fork();
         without.refund_queued_run(id);
@@ -167,28 +182,27 @@ impl State {
             settings.attempts.time_limit = None;
             expected_time = expected_time.filter(|time| Some(*time) != default_time);
         }
+
+        // Also leave out an optional GPU and an inherited team, which the job did not state either.
+        let need = match run.need {
+            Need::Part(part) if settings.has_optional_gpu => Need::Part(Resources { gpu_milli: 0, ..part }),
+            need => need,
+        };
+        let priority =
+            if rules.defaults.priority == Some(run.priority) { UNSTATED_PRIORITY } else { run.priority };
+        let states_team = !run.team().is_empty() && !self.has_inherited_team(id);
+        let team = if states_team { Some(run.team().to_owned()) } else { None };
+
         Submit {
             name: run.name.to_string(),
             workspace: self.workspace_name(run.workspace).to_owned(),
             experiment: String::new(),
             pool: self.pool(self.home_pool(id).unwrap_or(run.pool)).map(|pool| pool.settings.name.clone()),
             count: run.elements.counts().waiting,
-            need: match run.need {
-                Need::Part(part) if settings.has_optional_gpu => {
-                    Need::Part(Resources { gpu_milli: 0, ..part })
-                }
-                need => need,
-            },
-            priority: if rules.defaults.priority == Some(run.priority) {
-                UNSTATED_PRIORITY
-            } else {
-                run.priority
-            },
+            need,
+            priority,
             scheduling: Scheduling::default()
-                .with_team(
-                    Some(run.team().to_owned())
-                        .filter(|team| !team.is_empty() && !self.has_inherited_team(id)),
-                )
+                .with_team(team)
                 .with_gang(run.gang())
                 .with_expected_time(expected_time)
                 .with_protected(run.is_protected() && rules.defaults.preemptible != Some(false)),
@@ -208,6 +222,7 @@ impl State {
             // The run now names its pool.
             settings.offers.clear();
         }
+
         self.refund_queued_run(id);
         let require = settings.requirement_hash();
         if settings.partitions.is_some() || self.settings(id).is_some_and(|own| own.partitions.is_some()) {
@@ -215,18 +230,25 @@ impl State {
             self.settings.change(id, |own| own.machines.clone_from(&settings.machines));
             self.change_extras(id, &|extras| extras.require = require, context);
         }
+
         self.move_run(id, pool, context);
         self.guests.remove(&id);
         self.settings.change(id, |own| *own = settings);
+
         let Some(run) = self.runs.get_mut(id) else { return };
         context.touch(IndexUpdate::Settings(id, run.demand()));
-        (run.need, run.grace) = (submit.need, submit.grace);
+        run.need = submit.need;
+        run.grace = submit.grace;
+
         // The move has treated the run as a guest, whose settings can differ from those of `submit`.
         if run.priority != submit.priority {
-            (run.priority, run.band) = (submit.priority, Band::of(submit.priority));
+            run.priority = submit.priority;
+            run.band = Band::of(submit.priority);
         }
+
         let extras = run.terms.get_or_insert_default();
-        (extras.moved_from, extras.cheaper) = (None, None);
+        extras.moved_from = None;
+        extras.cheaper = None;
         extras.team = submit.scheduling.team.map(Box::from);
         extras.protected = submit.scheduling.protected;
         extras.expected_time = submit.scheduling.expected_time;
@@ -246,16 +268,22 @@ impl State {
                 after: unmet.name.to_string(),
             });
         }
-        // Ended runs count too, because a retry makes them wait again.
-        let mut unvisited: Vec<RunId> = after.iter().map(|(first, _)| *first).collect();
+
+        // Search everything that the new prerequisites wait for, to detect a cycle. Ended runs count too, because a retry
+        // makes them wait again.
+        let mut unvisited: Vec<RunId> = after.iter().map(|(prerequisite, _)| *prerequisite).collect();
         let mut seen = BTreeSet::new();
         while let Some(next) = unvisited.pop() {
-            if let Some(first) = self.run(next).filter(|_| seen.insert(next)) {
-                unvisited.extend(first.terms.iter().flat_map(|extras| &extras.after).map(|(run, _)| *run));
+            if let Some(prerequisite) = self.run(next)
+                && seen.insert(next)
+            {
+                unvisited
+                    .extend(prerequisite.terms.iter().flat_map(|extras| &extras.after).map(|(run, _)| *run));
                 unvisited.extend(self.list_milestones(next).map(|(run, ..)| run));
                 unvisited.extend(self.trees.children(next));
             }
         }
+
         if seen.contains(&id) {
             Err(refuse(run, "it would wait for itself; name runs that do not depend on it"))
         } else {
@@ -266,7 +294,8 @@ impl State {
     fn replace_prerequisites(&mut self, id: RunId, after: Vec<(RunId, DependsOn)>) {
         // As for a dependency that is met, the time spent waiting for it earns no place in the queue.
         if let Some(run) = self.runs.get_mut(id).filter(|run| run.pending > 0) {
-            (run.queued, run.waits_since) = (self.now, self.now);
+            run.queued = self.now;
+            run.waits_since = self.now;
         }
         self.drop_dependencies(id);
         self.settings.change(id, |settings| settings.milestones.clear());
@@ -280,7 +309,8 @@ impl State {
         if let Some(run) = self.runs.get_mut(id)
             && let Some(earlier) = run.terms.as_mut().and_then(|extras| extras.begin.take())
         {
-            (run.queued, run.waits_since) = (self.now, self.now);
+            run.queued = self.now;
+            run.waits_since = self.now;
             self.deferred.remove(&(earlier, id));
         }
         self.settings.change(id, |settings| settings.begin = Some(begin));

@@ -43,11 +43,12 @@ impl State {
         let is_usable = |other: &&Serverless| spans_accounts && self.rentals.account(&other.region).is_some();
         accounts.extend(other_accounts.iter().filter(is_usable).take(agreed::FALLBACKS - 1));
         let sizes_each = FALLBACK_GROUP_SIZE.min(agreed::FALLBACKS / accounts.len());
+
         // Validate all choices before creating the first pool.
         let mut choices = Vec::new();
         for account in &accounts {
-            choices
-                .extend(self.rank_sizes(workspace, submit, account, is_rented)?.into_iter().take(sizes_each));
+            let ranked = self.rank_sizes(workspace, submit, account, is_rented)?;
+            choices.extend(ranked.into_iter().take(sizes_each));
         }
         if accounts.len() > 1 {
             let rank = |choice: &PoolSettings| {
@@ -56,6 +57,8 @@ impl State {
             };
             choices.compact_sort_by(|one, other| rank(one).cmp(&rank(other)));
         }
+
+        // Each chosen pool has all the others as its fallbacks.
         let names: Vec<String> = choices.iter().map(|choice| choice.name.clone()).collect();
         let mut pools = Vec::new();
         for mut choice in choices {
@@ -69,12 +72,14 @@ impl State {
         }
         let refusal = || Refusal::NoSize { need: submit.need.to_string(), tier: serverless.tier };
         let first = *pools.first().ok_or_else(refusal)?;
+
         // A cloud account's sizes are priced for one tier only, so no dedicated pool can be derived from them.
         if serverless.tier == Tier::LowPriority && may_need_dedicated(submit) && !is_rented {
             // The run may later move to this dedicated pool. If no size fits, the run stays where it is.
             let dedicated = serverless.clone().with_tier(Tier::Dedicated);
             self.ensure_serverless_pools(workspace, submit, &dedicated, &[], context).ok();
         }
+
         let suitable_pools = if spans_accounts { pools } else { Vec::new() };
         Ok(ChosenPool { pool: first, offers: Vec::new(), suitable_pools })
     }
@@ -89,6 +94,7 @@ impl State {
     ) -> Result<Vec<PoolSettings>, Refusal> {
         let count = serverless.sizes.len() as u64;
         check_limit("the number of VM sizes to choose from", count, agreed::SIZES as u64)?;
+
         let order = self.default_order();
         let settings = |size: &VmSize| {
             let market = (serverless.region.as_str(), serverless.tier);
@@ -96,6 +102,7 @@ impl State {
                 .with_provider(serverless.provider.clone())
                 .with_order(order)
         };
+
         let mut choices: Vec<PoolSettings> = serverless.sizes.iter().map(settings).collect();
         choices.retain(|choice| {
             let known = self.find_pool(workspace, &choice.name);
@@ -103,6 +110,7 @@ impl State {
                 && pools::check(choice).is_ok()
                 && known.is_none_or(|(_, pool)| !pool.deleting && pool.can_hold(&submit.need))
         });
+
         // The sort is stable, so the cheapest of otherwise equal choices stays first.
         choices.sort_by_cached_key(|choice| self.obstacles(workspace, choice, submit));
         Ok(choices)
@@ -123,6 +131,7 @@ impl State {
         if wanted.iter().all(|name| known.contains(name)) || !self.is_as_created_for_runs(id, pool) {
             return None;
         }
+
         let earlier: Vec<String> = known.iter().filter(|name| !wanted.contains(name)).cloned().collect();
         wanted.extend(earlier);
         wanted.truncate(agreed::FALLBACKS);

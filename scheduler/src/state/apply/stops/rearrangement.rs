@@ -22,6 +22,7 @@ impl State {
         let is_waiting = |id: RunId| self.run(id).is_some_and(|run| run.startable() > 0);
         let is_stopped = |id: RunId| stops.iter().any(|stop| stop.run == id);
         let is_growing = |id: RunId| stops.iter().any(|stop| stop.run == id && stop.rule == StopRule::Grow);
+
         let is_valid = self.has_reached(migration::REARRANGEMENTS)
             && by.is_none_or(|by| is_waiting(by) || is_growing(by))
             && stops.iter().all(|stop| self.allows_stop(stop, *by))
@@ -31,11 +32,13 @@ impl State {
         if !is_valid {
             return None;
         }
+
         for stop in stops {
             self.apply_stop(stop, *by, context);
         }
         for (id, places) in claims {
-            let (run, is_restart) = (self.run(*id)?, is_stopped(*id));
+            let run = self.run(*id)?;
+            let is_restart = is_stopped(*id);
             if mutants::is(Mutant::ResizeWithoutClaim) && self.is_resizing(run) {
                 continue;
             }
@@ -57,6 +60,7 @@ impl State {
         if stop.fences.is_empty() || !stop.fences.iter().all(is_running) {
             return false;
         }
+
         let shares_pool = by.and_then(|by| self.run(by)).is_some_and(|by| by.pool == run.pool);
         match &stop.rule {
             StopRule::Priority | StopRule::FairShare | StopRule::Guarantee => {
@@ -79,14 +83,17 @@ impl State {
         by: Option<RunId>,
         context: &mut ApplyContext<'_>,
     ) -> Option<()> {
-        let (run, cause, now) = (self.run(stop.run)?, stop.rule.to_cause(), self.now);
-        let (pool, reason) = (run.pool, self.describe_stop(run, &stop.rule, by));
-        let by = by.filter(|_| !matches!(cause, StopCause::Booked | StopCause::Growing));
-        self.stop_attempts(
-            &stop.fences,
-            &StopRequest { by, ..StopRequest::new(cause).with_reason(reason) },
-            context,
-        );
+        let run = self.run(stop.run)?;
+        let pool = run.pool;
+        let cause = stop.rule.to_cause();
+        let now = self.now;
+
+        // A stop for a booking or for growth is no preemption by another run.
+        let reason = self.describe_stop(run, &stop.rule, by);
+        let by = if matches!(cause, StopCause::Booked | StopCause::Growing) { None } else { by };
+        let request = StopRequest { by, ..StopRequest::new(cause).with_reason(reason) };
+        self.stop_attempts(&stop.fences, &request, context);
+
         if matches!(cause, StopCause::Preempted | StopCause::Relocated) {
             self.pools.get_mut(&pool)?.preempted = now;
         }
@@ -105,11 +112,13 @@ impl State {
             Some(_) => "a run of another workspace".to_owned(),
             None => "another run".to_owned(),
         };
+
         // Only the rules within one pool name a team, so it is always of the same workspace.
         let team = match by.map_or("", |by| self.charged_team(by)) {
             "" => "the runs without a team".to_owned(),
             team => format!("team {team}"),
         };
+
         match rule {
             StopRule::Priority => format!("preempted by {served}, which is in a higher priority band"),
             StopRule::FairShare => format!("preempted by {served}, for the fair share of {team}"),
