@@ -10,7 +10,6 @@ use super::quota_blockers::find_quota_blockers;
 use super::start_range::{StartRange, estimate_range};
 use super::suggest::{Suggestion, SuggestionSearch, wait};
 use crate::ids::RunId;
-use crate::state::runs::Run;
 use serde::{Deserialize, Serialize};
 
 /// The explanation of a waiting run: why it waits, when it should start, and what would start it sooner. Empty for a
@@ -60,28 +59,43 @@ pub(super) fn advise(mut present: IndexedFork, run: RunId, submitted: bool) -> A
     if reasons.is_empty() && !waits(&present, run) {
         return Advice::default();
     }
-    if present.state().has_steps(run)
-        || matches!(reasons[..], [Blocker::Held { .. } | Blocker::PoolDrained { .. }])
-    {
-        // Skip the simulation, which would never show a start: a parent is never placed, and only a client can end a
-        // hold or a drain.
+
+    // Skip a simulation that would never show a start: a parent is never placed, and only a client can end a hold or a drain.
+    let is_parent = present.state().has_steps(run);
+    let waits_for_client = matches!(reasons[..], [Blocker::Held { .. } | Blocker::PoolDrained { .. }]);
+    if is_parent || waits_for_client {
         return Advice { reasons, ..Advice::default() };
     }
+
     let (mut estimate, mut range) = estimate_range(&present, run, EstimateEffort::for_people(&present));
-    let mut suggestions = SuggestionSearch::new(&present, run, submitted)
-        .map(|mut search| search.all(&reasons))
-        .unwrap_or_default();
+    let mut suggestions = match SuggestionSearch::new(&present, run, submitted) {
+        Some(mut search) => search.all(&reasons),
+        None => Vec::new(),
+    };
+
+    // Compare the suggestions with waiting only if the wait has a known end. Overtaking runs are left aside for that.
     let is_open = range.as_ref().is_some_and(StartRange::is_open);
     allow_for_overtaking(&present, run, &mut estimate, &mut range);
-    if let Some(median_ms) = estimate.p50_ms.filter(|_| !is_open) {
-        // Drop suggestions that would not start the run sooner than waiting does.
-        suggestions.retain(|suggestion| suggestion.starts_in_ms < median_ms);
-        let is_bound = |range: &&StartRange| !range.depends_on.is_empty() || range.depends_on_grace;
-        let latest_ms = range.as_ref().filter(is_bound).and_then(|range| range.latest_ms);
-        let to_wait = || wait(latest_ms.unwrap_or(median_ms), latest_ms.is_some());
-        suggestions.extend((!suggestions.is_empty()).then(to_wait));
+    if !is_open && let Some(median_ms) = estimate.p50_ms {
+        compare_with_waiting(&mut suggestions, median_ms, range.as_ref());
     }
+
     Advice { reasons, position: position(&present, run), estimate: Some(estimate), range, suggestions }
+}
+
+/// Drops the suggestions that would not start the run sooner than `median_ms`. If any remain, adds that of waiting.
+fn compare_with_waiting(suggestions: &mut Vec<Suggestion>, median_ms: u64, range: Option<&StartRange>) {
+    suggestions.retain(|suggestion| suggestion.starts_in_ms < median_ms);
+    if suggestions.is_empty() {
+        return;
+    }
+
+    // If the start depends on unknown ends or on grace periods, its upper bound says more than the median.
+    let latest_ms = match range {
+        Some(range) if !range.depends_on.is_empty() || range.depends_on_grace => range.latest_ms,
+        _ => None,
+    };
+    suggestions.push(wait(latest_ms.unwrap_or(median_ms), latest_ms.is_some()));
 }
 
 fn waits(present: &IndexedFork, run: RunId) -> bool {
@@ -89,9 +103,13 @@ fn waits(present: &IndexedFork, run: RunId) -> bool {
 }
 
 fn position(present: &IndexedFork, id: RunId) -> Option<Position> {
+    let run = present.state().run(id)?;
+
     // The planner skips a run that is blocked by quota, so its queue position is meaningless.
-    let is_in_line = |run: &&Run| run.startable() > 0 && !find_quota_blockers(present, id).holds_run;
-    let run = present.state().run(id).filter(is_in_line)?;
+    if run.startable() == 0 || find_quota_blockers(present, id).holds_run {
+        return None;
+    }
+
     let pool = present.state().pool(run.pool)?.settings.name.clone();
     let QueuePosition { ahead, waiting, .. } = present.position(id);
     Some(Position { pool, ahead, waiting })

@@ -118,13 +118,17 @@ impl<'a> Audience<'a> {
             .iter()
             .filter(|suggestion| is_operator || suggestion.stops.iter().all(|run| self.owns(run)));
         let mut suggestions: Vec<Suggestion> = offered.cloned().collect();
+
         // Waiting is suggested only as an alternative to a real change, never on its own.
         if suggestions.iter().all(|suggestion| matches!(suggestion.changes[..], [Change::Wait { .. }])) {
             return Vec::new();
         }
+
         for suggestion in &mut suggestions {
             let needed = suggestion.changes.iter().map(Permission::for_change).max();
-            if let Some(needed) = needed.filter(|needed| *needed > self.permission) {
+            if let Some(needed) = needed
+                && needed > self.permission
+            {
                 suggestion.text = format!("{} can {}", needed.describe_holders(), suggestion.text);
                 suggestion.commands.clear();
             }

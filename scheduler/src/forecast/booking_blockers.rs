@@ -38,28 +38,40 @@ pub(super) fn find_bookings_in_the_way(
 ) -> Vec<Blocker> {
     let input = capacity.view.input;
     let needs_gpus = !matches!(run.need, Need::Part(part) if part.gpu_milli == 0);
+
     let describe = |booking: &PlannedBooking| {
         // A booked GPU of any model also holds its share of CPUs and memory, so it can block a run that needs no GPUs.
-        let held =
-            nodes.iter().filter_map(|node| Some((*node, booking.parts.get(node)?))).filter(|(node, part)| {
-                !needs_gpus || part.overlaps(input.state.find_matching_gpus(*node, capacity.who.run))
-            });
-        let parts: Vec<_> = held.map(|(_, part)| part).collect();
+        let mut parts = Vec::new();
+        for node in nodes {
+            if let Some(part) = booking.parts.get(node)
+                && (!needs_gpus || part.overlaps(input.state.find_matching_gpus(*node, capacity.who.run)))
+            {
+                parts.push(part);
+            }
+        }
+        if parts.is_empty() {
+            return None;
+        }
+
         let is_partial = parts.iter().any(|part| !part.is_whole);
+        let booked_gpus = parts.iter().map(|part| part.devices.count() as u64).sum();
+        let time = run.expected_time();
         Some(Blocker::Booked {
             pool: capacity.view.pool.settings.name.clone(),
             booking: booking.stored.booking.name.clone(),
             holder: describe_holder(&booking.stored.booking.holder),
             period: find_period(input, booking)?,
-            nodes: Some(parts.len() as u64).filter(|nodes| *nodes > 0)?,
-            gpus: is_partial.then(|| parts.iter().map(|part| part.devices.count() as u64).sum()),
-            expected_ms: Some(run.expected_time()).filter(|time| *time != Millis::NEVER).map(|time| time.0),
+            nodes: parts.len() as u64,
+            gpus: is_partial.then_some(booked_gpus),
+            expected_ms: (time != Millis::NEVER).then_some(time.0),
             may_cross: run.may_cross_bookings(),
             is_service: input.state.settings(capacity.who.run).is_some_and(|settings| settings.is_service),
         })
     };
+
     let bookings = capacity.list_bookings().iter();
     let excluding = bookings.filter(|booking| booking.excludes(input.state, &capacity.who, input.now));
+
     // A holder is excluded only by the limit for each user, which `find_own_booking` reports.
     let of_others =
         excluding.filter(|booking| !input.state.is_booking_holder(capacity.who.run, &booking.stored.booking));
@@ -68,22 +80,27 @@ pub(super) fn find_bookings_in_the_way(
 
 /// Returns a blocker for the next booking on any of `nodes` that the run is a holder of, if there is one.
 pub(super) fn find_own_booking(capacity: &UsableCapacity<'_>, nodes: &[NodeId]) -> Option<Blocker> {
-    let (input, state) = (capacity.view.input, capacity.view.input.state);
+    let input = capacity.view.input;
+    let state = input.state;
     let booking = capacity.list_bookings().iter().find(|booking| {
         state.is_booking_holder(capacity.who.run, &booking.stored.booking)
             && nodes.iter().any(|node| booking.parts.contains_key(node))
     })?;
+
     if booking.exceeds_user_limit(state, &capacity.who, input.now) {
-        let (name, max) =
-            (&booking.stored.booking.name, count(booking.stored.booking.gpus_per_user?.into(), "GPU"));
+        let name = &booking.stored.booking.name;
+        let max = count(booking.stored.booking.gpus_per_user?.into(), "GPU");
         let rule =
             format!("its booking {name} allows each user {max}, and with it, its user would hold more");
         return Some(Blocker::LimitRule { rule });
     }
+
+    // Name the borrowers that are being stopped for the booking.
     let attempts = booking.parts.keys().flat_map(|node| state.attempts_on(*node));
     let leaving = attempts.filter(|(_, attempt)| attempt.stopping == Some(StopCause::Booked));
     let leaving: BTreeSet<RunId> = leaving.map(|(_, attempt)| attempt.slot.run).collect();
     let names = leaving.iter().take(NAMED).filter_map(|run| Some(state.run(*run)?.name.to_string()));
+
     Some(Blocker::OwnBooking {
         pool: capacity.view.pool.settings.name.clone(),
         booking: booking.stored.booking.name.clone(),
@@ -94,8 +111,8 @@ pub(super) fn find_own_booking(capacity: &UsableCapacity<'_>, nodes: &[NodeId]) 
 
 fn find_period(input: &PlanInput<'_>, booking: &PlannedBooking) -> Option<BookedPeriod> {
     let window = booking.stored.booking.list_windows_from(input.wall).first()?;
-    let [starts_in_ms, ends_in_ms] =
-        [window.from, window.until].map(|wall| input.to_cluster_time(wall).since(input.now).0);
+    let starts_in_ms = input.to_cluster_time(window.from).since(input.now).0;
+    let ends_in_ms = input.to_cluster_time(window.until).since(input.now).0;
     Some(BookedPeriod { from: window.from, until: window.until, starts_in_ms, ends_in_ms })
 }
 
@@ -137,10 +154,13 @@ pub(super) fn write_booking_reason(f: &mut fmt::Formatter<'_>, blocker: &Blocker
                 Some(holder) => write!(f, "booking {booking} holds {held} of pool {pool} for {holder}")?,
                 None => write!(f, "maintenance {booking} closes {held} of pool {pool}")?,
             }
+
             let BookedPeriod { starts_in_ms, ends_in_ms, .. } = *period;
             if starts_in_ms == 0 {
                 return write!(f, ", and ends in {}", format_span(ends_in_ms));
             }
+
+            // A booking that has not begun is in the way only because the run may not have ended by then.
             write!(f, " in {}, for {}; ", format_span(starts_in_ms), format_span(ends_in_ms - starts_in_ms))?;
             match (may_cross, expected_ms) {
                 (true, _) => write!(f, "that leaves the run no time beside its grace period"),

@@ -18,6 +18,10 @@ pub struct BootTimes {
 impl BootTimes {
     /// Returns the expected time from the request for a node of `pool` until the node is ready.
     pub(super) fn of(&self, state: &State, pool: &Pool) -> Millis {
+        if pool.boot_time.0 > 0 {
+            return pool.boot_time;
+        }
+
         let settings = &pool.settings;
         let measured = |same: &dyn Fn(&PoolSettings) -> bool| {
             let others = state.pools().filter(|(_, other)| other.boot_time.0 > 0 && same(&other.settings));
@@ -26,9 +30,9 @@ impl BootTimes {
         };
         let same_provider =
             |other: &PoolSettings| (&other.region, &other.provider) == (&settings.region, &settings.provider);
-        Some(pool.boot_time)
-            .filter(|time| time.0 > 0)
-            .or_else(|| measured(&same_provider))
+
+        // Use the most specific source that has a time.
+        measured(&same_provider)
             .or_else(|| self.stated.and_then(|stated| stated(settings)))
             .or_else(|| measured(&|other| other.region == settings.region))
             .unwrap_or(UNKNOWN)

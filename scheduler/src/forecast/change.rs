@@ -3,7 +3,7 @@
 
 use super::wording::{amount, count};
 use crate::action::{NewQuota, UserAction};
-use crate::command::{After, ClientCommand, PoolSettings, QuotaKey, RunSelector, Scheduling, Submit};
+use crate::command::{After, ClientCommand, QuotaKey, RunSelector, Scheduling, Submit};
 use crate::duration::{format_exact, format_span};
 use crate::ids::{NodeId, RunId};
 use crate::job::{JobSettings, RunSetting};
@@ -118,14 +118,15 @@ impl Change {
     /// requires waiting.
     pub fn requests(&self, state: &State, run: RunId) -> Vec<ClientCommand> {
         let Some(found) = state.run(run) else { return Vec::new() };
+
         match self {
             Change::Quota { key, allowance, .. } => {
                 vec![ClientCommand::SetQuota { key: key.clone(), allowance: Some(*allowance) }]
             }
             Change::MaxInstances { pool, max_instances } => {
-                let pool = state.find_pool(found.workspace, pool).map(|(_, pool)| &pool.settings);
-                let settings = |pool: &PoolSettings| pool.clone().with_max_instances(*max_instances);
-                pool.map(|pool| ClientCommand::ApplyPool(Box::new(settings(pool)))).into_iter().collect()
+                let Some((_, pool)) = state.find_pool(found.workspace, pool) else { return Vec::new() };
+                let settings = pool.settings.clone().with_max_instances(*max_instances);
+                vec![ClientCommand::ApplyPool(Box::new(settings))]
             }
             Change::MaxRunning { workspace, max_running } => {
                 let current = state.workspace_of(found.workspace).map(|workspace| workspace.limits);
@@ -150,8 +151,8 @@ impl Change {
                 gpus.iter().map(resume).collect()
             }
             Change::ExpectedTime { ms } => {
-                let (workspace, run) =
-                    (state.workspace_name(found.workspace).to_owned(), found.name.to_string());
+                let workspace = state.workspace_name(found.workspace).to_owned();
+                let run = found.name.to_string();
                 let settings = vec![RunSetting::ExpectedTime(Some(Millis(*ms)))];
                 vec![ClientCommand::SetRun { workspace, run, settings }]
             }
@@ -166,14 +167,17 @@ impl Change {
 
     /// Returns the actions that a user takes to make this change. `submitted` is whether `run` is already in the queue.
     pub fn actions(&self, state: &State, run: &Run, submitted: bool) -> Vec<UserAction> {
+        // A run that is already in the queue is cancelled, and submitted again under a new name.
         let submit_with = |set| {
             if !submitted {
                 return vec![UserAction::Submit { set }];
             }
-            let (like, name) = (run.name.to_string(), free_name(state, run));
+            let like = run.name.to_string();
+            let name = free_name(state, run);
             vec![UserAction::CancelRun { run: like.clone() }, UserAction::SubmitLike { like, name, set }]
         };
         let set_key = |key: &str, value: &str| submit_with(vec![(key.to_owned(), value.to_owned())]);
+
         match self.clone() {
             Change::Quota { key, allowance, .. } => vec![set_quota(key, allowance)],
             Change::MaxInstances { pool, max_instances } => {
@@ -212,8 +216,10 @@ impl Change {
 }
 
 impl Resubmission {
+    /// Returns the new priority if nothing else differs.
     fn priority_alone(&self) -> Option<u8> {
-        self.priority.filter(|_| *self == Resubmission { priority: self.priority, ..Resubmission::default() })
+        let only_priority = Resubmission { priority: self.priority, ..Resubmission::default() };
+        if *self == only_priority { self.priority } else { None }
     }
 
     /// Returns the requests that cancel a run and submit it again. `change` adjusts its optional settings.
@@ -226,21 +232,24 @@ impl Resubmission {
         let submit = self.submit(state, run);
         let cancel =
             RunSelector { workspace: submit.workspace.clone(), run: run.name.to_string(), element: None };
+
         // Keep the run's optional settings, such as its owner, its class and its required labels.
         let mut settings = state.settings(id).cloned().unwrap_or_default();
         let partitions = settings.list_named_partitions().to_vec();
         settings.reset_partitions(&partitions);
         change(&mut settings);
-        let pool = submit.pool.as_ref().and_then(|pool| state.find_pool(run.workspace, pool));
-        let class = settings.class.as_deref();
-        if pool.is_some_and(|(pool, _)| {
-            !state.find_run_rules(pool, class).is_empty() || state.has_partitions(pool)
-        }) {
-            // Mark these values as explicit, as the real job could. Otherwise a pool default could replace a value that
-            // the pool's limits would refuse.
 
-            (settings.stated.priority, settings.stated.preemptible) = (true, true);
+        // In a pool with rules, mark these values as explicit, as the real job could. Otherwise a pool default could replace a
+        // value that the pool's limits would refuse.
+        if let Some(name) = &submit.pool
+            && let Some((pool, _)) = state.find_pool(run.workspace, name)
+            && (!state.find_run_rules(pool, settings.class.as_deref()).is_empty()
+                || state.has_partitions(pool))
+        {
+            settings.stated.priority = true;
+            settings.stated.preemptible = true;
         }
+
         vec![ClientCommand::Cancel(cancel), ClientCommand::Submit(Box::new(Submit { settings, ..submit }))]
     }
 
@@ -249,11 +258,29 @@ impl Resubmission {
     fn submit(&self, state: &State, run: &Run) -> Submit {
         let pool = state.pool(run.pool).map(|pool| pool.settings.name.clone());
         let settings = run.terms.as_deref().cloned().unwrap_or_default();
-        let open = |run| Some(state.prerequisite(run)?).filter(|(_, ended)| ended.is_none());
-        let after = settings
-            .after
-            .iter()
-            .filter_map(|(run, on)| open(*run).map(|(name, _)| After::new(name.to_owned(), *on)));
+
+        // The new run waits only for those prerequisites that have not ended yet.
+        let mut after = Vec::new();
+        for (prerequisite, on) in settings.after.iter() {
+            if let Some((name, None)) = state.prerequisite(*prerequisite) {
+                after.push(After::new(name.to_owned(), *on));
+            }
+        }
+
+        let gang = match settings.gang {
+            Some(_) if self.any_domain => Some(Gang::new(Topology::Any)),
+            gang => gang,
+        };
+        let scheduling = Scheduling::default()
+            .with_team(settings.team.as_deref().map(str::to_owned))
+            .with_after(after)
+            .with_max_concurrent(settings.max_concurrent)
+            .with_gang(gang)
+            .with_expected_time(settings.expected_time)
+            .with_protected(settings.protected)
+            .with_dedicated_after(settings.dedicated_after)
+            .with_deadline(settings.deadline);
+
         Submit {
             name: free_name(state, run),
             workspace: state.workspace_name(run.workspace).to_owned(),
@@ -262,19 +289,7 @@ impl Resubmission {
             count: self.instances.unwrap_or(run.elements.count()),
             need: self.need.map_or(run.need, Need::Part),
             priority: self.priority.unwrap_or(run.priority),
-            scheduling: Scheduling::default()
-                .with_team(settings.team.as_deref().map(str::to_owned))
-                .with_after(after.collect())
-                .with_max_concurrent(settings.max_concurrent)
-                .with_gang(if self.any_domain {
-                    settings.gang.map(|_| Gang::new(Topology::Any))
-                } else {
-                    settings.gang
-                })
-                .with_expected_time(settings.expected_time)
-                .with_protected(settings.protected)
-                .with_dedicated_after(settings.dedicated_after)
-                .with_deadline(settings.deadline),
+            scheduling,
             retries: run.retries,
             on_disconnect: run.on_disconnect,
             grace: run.grace,
@@ -289,6 +304,7 @@ impl Resubmission {
         let mut settings = Vec::new();
         let mut set =
             |key: &str, value: &dyn fmt::Display| settings.push((key.to_owned(), value.to_string()));
+
         if let Some(pool) = &self.pool {
             set("compute", pool);
             if state.pool(run.pool).is_some_and(Pool::is_serverless) {
@@ -297,6 +313,7 @@ impl Resubmission {
                 set("queue_settings.job_tier", &"null");
             }
         }
+
         if let Some(instances) = self.instances {
             set("resources.instance_count", &instances);
         }
@@ -311,6 +328,7 @@ impl Resubmission {
                 set("resources.gpus", &(f64::from(gpu_milli) / 1000.0));
             }
         }
+
         if let Some(priority) = self.priority {
             set("tidegate.priority", &priority);
         }
@@ -395,6 +413,7 @@ impl fmt::Display for Resubmission {
                 f.write_str(", whose VMs the provider may evict")?;
             }
         }
+
         if let Some(instances) = self.instances {
             write!(f, "run it with {}", count(instances.into(), "instance"))?;
         }

@@ -50,13 +50,16 @@ impl CostToOthers {
 /// one without.
 pub(super) fn cost_to_others(present: &IndexedFork, id: RunId, changes: &[Change]) -> CostToOthers {
     let state = present.state();
+    let name = |run: &RunId| state.run(*run).map(|run| run.name.to_string());
+
     let compared = first_waiting(present, id, changes);
     let (stopped, with) = follow(present, id, changes, &compared);
-    let name = |run: &RunId| state.run(*run).map(|run| run.name.to_string());
     let stops = stopped.iter().filter_map(name).collect();
     if compared.is_empty() {
         return CostToOthers { stops, delays: Vec::new() };
     }
+
+    // A delay counts if it is more than an eighth of the run's wait, and more than a second.
     let (_, without) = follow(present, id, &[], &compared);
     let is_later = |run: &&RunId| match (with.get(run), without.get(run)) {
         (Some(with), Some(without)) => *with > without.after(Millis((without.0 / 8).max(1000))),
@@ -70,12 +73,15 @@ pub(super) fn cost_to_others(present: &IndexedFork, id: RunId, changes: &[Change
 fn first_waiting(present: &IndexedFork, id: RunId, changes: &[Change]) -> BTreeSet<RunId> {
     let state = present.state();
     let Some(run) = state.run(id) else { return BTreeSet::new() };
+
     let other = changes.iter().find_map(|change| match change {
         Change::Instead(instead) => state.find_pool(run.workspace, instead.pool.as_ref()?),
         _ => None,
     });
     let pool = other.map_or(run.pool, |(pool, _)| pool);
     let Some(queue) = present.index.queue(pool) else { return BTreeSet::new() };
+
+    // Take one more from each lane, since the run itself may be among them.
     let heads = queue.lanes().flat_map(|lane| lane.order().runs().take(COMPARED + 1));
     let mut ranks: Vec<Rank> = heads.map(|(rank, _)| rank).filter(|rank| rank.run() != id).collect();
     ranks.sort_unstable();
@@ -92,12 +98,16 @@ fn follow(
 ) -> (BTreeSet<RunId>, BTreeMap<RunId, Millis>) {
     let durations = LikelyDurations::of(present, id).seeded(1).assuming(UnknownEnds::AfterAnHour);
     let mut simulation = Simulation::from(present.clone(), durations);
+
+    // A resubmission gives the run a new id.
     let mut run = id;
     for request in changes.iter().flat_map(|change| change.requests(present.state(), id)) {
         if let Ok(Outcome::Submitted { run: other, .. }) = simulation.ask(request) {
             run = other;
         }
     }
+
+    // Go on until the run and all compared runs have started.
     let mut stopped = BTreeSet::new();
     let mut starts = BTreeMap::new();
     let mut has_started = false;
@@ -106,10 +116,13 @@ fn follow(
         if (has_started && starts.len() == compared.len()) || promotions > PROMOTIONS {
             break;
         }
+
         let Some(events) = simulation.step() else { break };
         for event in &events {
             match &event.what {
-                What::Preempted { slot, by, .. } if *by == run => drop(stopped.insert(slot.run)),
+                What::Preempted { slot, by, .. } if *by == run => {
+                    stopped.insert(slot.run);
+                }
                 What::Started { slot, .. } if slot.run == run => has_started = true,
                 What::Started { slot, .. } if compared.contains(&slot.run) => {
                     starts.entry(slot.run).or_insert(simulation.elapsed());

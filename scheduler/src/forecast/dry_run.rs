@@ -56,14 +56,13 @@ pub struct Price {
 /// # Errors
 /// The reason for which the run would be refused.
 pub fn dry_run(mut fork: Fork, submit: &Submit) -> Result<DryRun, Refusal> {
-    let Outcome::Submitted { run, known } =
-        fork.apply_request(ClientCommand::Submit(Box::new(submit.clone())))?
-    else {
-        return Err(Refusal::Uncertain);
-    };
+    let outcome = fork.apply_request(ClientCommand::Submit(Box::new(submit.clone())))?;
+    let Outcome::Submitted { run, known } = outcome else { return Err(Refusal::Uncertain) };
+
     let present = IndexedFork::around(fork, run);
     let durations = NothingEnds::of(&present, run);
     let mut simulation = Simulation::from(present, durations);
+
     // Apply every decision that the planner makes right now, without advancing time.
     let mut starts_now = false;
     let mut stopped = BTreeSet::new();
@@ -71,15 +70,18 @@ pub fn dry_run(mut fork: Fork, submit: &Submit) -> Result<DryRun, Refusal> {
         starts_now |= events.iter().any(|event| starts(event, run));
         stopped.extend(events.iter().filter_map(|event| stops(event, run)));
     }
+
     let present = if starts_now { simulation.into_present() } else { after_refusal(simulation, run) };
     let state = present.state();
+    let stops = stopped.into_iter().filter_map(|run| Some(state.run(run)?.name.to_string())).collect();
+
+    // If the run was already submitted earlier, its pool may have been deleted since.
     let pool = state.run(run).and_then(|run| state.pool(run.pool));
     let pool = pool.map(|pool| pool.settings.name.clone()).unwrap_or_default();
-    // If the run was already submitted earlier, its pool may have been deleted since.
-    let none =
+    let no_price =
         Price { size: String::new(), tier: Tier::Dedicated, nodes: 0, hour_micros: None, whole_micros: None };
-    let price = price(state, run).unwrap_or(none);
-    let stops = stopped.into_iter().filter_map(|run| Some(state.run(run)?.name.to_string())).collect();
+    let price = price(state, run).unwrap_or(no_price);
+
     let advice = if starts_now {
         Advice {
             estimate: Some(Estimate::NOW),
@@ -102,16 +104,19 @@ fn after_refusal(simulation: Simulation<NothingEnds>, run: RunId) -> IndexedFork
     let has_failed = pool
         .and_then(|pool| simulation.state().pool(pool))
         .is_some_and(|pool| simulation.state().has_failed(pool));
-    if has_failed {
-        let mut later = simulation.clone();
-        for _ in 0..REFUSAL_STEPS {
-            if later.elapsed() > REFUSAL_WAIT || later.step().is_none() {
-                break;
-            }
-            if pool_of(later.state()) != pool {
-                while later.step_now().is_some() {}
-                return later.into_present();
-            }
+    if !has_failed {
+        return simulation.into_present();
+    }
+
+    let mut later = simulation.clone();
+    for _ in 0..REFUSAL_STEPS {
+        if later.elapsed() > REFUSAL_WAIT || later.step().is_none() {
+            break;
+        }
+        if pool_of(later.state()) != pool {
+            // Let the planner decide what it can in the new pool.
+            while later.step_now().is_some() {}
+            return later.into_present();
         }
     }
     simulation.into_present()
@@ -135,39 +140,51 @@ pub(super) fn as_if_submitted(mut advice: Advice) -> Advice {
     advice
 }
 
+/// Returns the price of the nodes that `run` fills, or `None` if the run or its pool does not exist.
 fn price(state: &State, run: RunId) -> Option<Price> {
     let run = state.run(run)?;
     let pool = state.pool(run.pool)?;
-    // With unequal machines, assume the worst case, in which the run gets the smallest ones that can hold it.
-    let elements_per_size = pool
-        .sizes
-        .iter()
-        .flatten()
-        .map(|(size, nodes)| (elements_on(size, &run.need), *nodes))
-        .filter(|(elements_per_size, _)| *elements_per_size > 0);
-    let min = elements_per_size.clone().map(|(elements_per_size, _)| elements_per_size).min();
-    let suitable_nodes = elements_per_size.map(|(_, nodes)| nodes).sum::<u32>();
     let settings = &pool.settings;
-    let elements_per_node = min.unwrap_or_else(|| elements_per_node(pool.capacity(), &run.need));
-    let max = run.terms.as_ref().and_then(|settings| settings.max_concurrent).unwrap_or(u32::MAX);
+
+    // With unequal machines, assume the worst case, in which the run gets the smallest ones that can hold it.
+    let mut fewest_elements = None;
+    let mut suitable_nodes: u32 = 0;
+    for (size, nodes) in pool.sizes.iter().flatten() {
+        let fitting = elements_on(size, &run.need);
+        if fitting > 0 {
+            fewest_elements = Some(fitting.min(fewest_elements.unwrap_or(u32::MAX)));
+            suitable_nodes += *nodes;
+        }
+    }
+    let elements_per_node = fewest_elements.unwrap_or_else(|| elements_per_node(pool.capacity(), &run.need));
+
     // An elastic run may grow as far as its pool allows. Its total cost uses its minimum size, to which its expected
     // time refers.
     let elements = run.submitted_count();
     let places = settings.max_instances.saturating_mul(elements_per_node);
     let largest = run.elastic().and_then(|elastic| elastic.round_down(places)).unwrap_or(elements);
-    let nodes = largest.min(max).div_ceil(elements_per_node);
+    let max_concurrent = run.terms.as_ref().and_then(|terms| terms.max_concurrent).unwrap_or(u32::MAX);
+    let mut nodes = largest.min(max_concurrent).div_ceil(elements_per_node);
+
     // A gang needs all of its nodes at once, so its node count is not capped at `max_instances`.
-    let nodes = if run.gang().is_some() { nodes } else { nodes.min(settings.max_instances.max(1)) };
-    let nodes = if suitable_nodes > 0 { nodes.min(suitable_nodes) } else { nodes };
-    let hour = settings.size.hourly_price_micros;
-    let time = run.expected_time();
+    if run.gang().is_none() {
+        nodes = nodes.min(settings.max_instances.max(1));
+    }
+    if suitable_nodes > 0 {
+        nodes = nodes.min(suitable_nodes);
+    }
+
     // Round up to whole nodes, because an element that is alone on a node pays for the entire node.
+    let time = run.expected_time();
     let total_micros = settings.size.cost_micros(elements.div_ceil(elements_per_node).into(), time);
+
+    let hourly_micros = settings.size.hourly_price_micros;
+    let has_price = hourly_micros > 0;
     Some(Price {
         size: settings.size.name.clone(),
         tier: settings.tier,
         nodes,
-        hour_micros: (hour > 0).then(|| hour.saturating_mul(nodes.into())),
-        whole_micros: (hour > 0 && time != Millis::NEVER).then_some(total_micros),
+        hour_micros: has_price.then_some(hourly_micros.saturating_mul(nodes.into())),
+        whole_micros: (has_price && time != Millis::NEVER).then_some(total_micros),
     })
 }

@@ -94,69 +94,96 @@ pub(super) fn estimate_with(
     effort: EstimateEffort,
     durations: &mut LikelyDurations,
 ) -> Estimate {
-    let begin = present.state().run(run).and_then(Run::begin);
-    let deferral = begin.map(|begin| present.fork.plan_input().to_cluster_time(begin).since(present.now()));
-    if let Some(deferral) = deferral.filter(|deferral| *deferral > HORIZON) {
-        let unsure = Some(UnknownStart::Far { not_before_ms: deferral.0 });
-        return Estimate { p50_ms: None, p90_ms: None, earliest_ms: None, futures: 0, unsure };
+    // No simulation reaches a run whose earliest start is beyond the horizon.
+    if let Some(begin) = present.state().run(run).and_then(Run::begin) {
+        let deferral = present.fork.plan_input().to_cluster_time(begin).since(present.now());
+        if deferral > HORIZON {
+            let unsure = Some(UnknownStart::Far { not_before_ms: deferral.0 });
+            return Estimate { p50_ms: None, p90_ms: None, earliest_ms: None, futures: 0, unsure };
+        }
     }
+
     let mut started = Vec::new();
     let mut unsure = None;
     let mut futures = 0;
-    let each = effort.steps / u64::from(effort.futures.max(1));
-    let known = durations.clone();
+    let steps_per_future = effort.steps / u64::from(effort.futures.max(1));
+    let model = durations.clone();
     for seed in 1..=u64::from(effort.futures) {
-        futures += 1;
         // The first simulation gets more steps, because it is the only one if nothing is random.
-        let steps = if seed == 1 { effort.steps / 4 } else { each };
-        let mut simulation = Simulation::from(present.clone(), known.seeded(seed));
+        let steps = if seed == 1 { effort.steps / 4 } else { steps_per_future };
+        let mut simulation = Simulation::from(present.clone(), model.seeded(seed));
         match follow(&mut simulation, run, steps) {
             FutureResult::Started(after) => started.push(after),
             FutureResult::NotStarted(why) => unsure = Some(why),
         }
-        let is_enough = matches!(unsure, Some(UnknownStart::Far { .. })) && started.is_empty() && seed >= 2;
-        durations.guessed_domain |= simulation.outside().guessed_domain;
-        durations.has_stopped |= simulation.outside().has_stopped;
-        durations.unknown.extend(simulation.outside().unknown.first().copied());
-        if !simulation.outside().is_random || is_enough {
+        futures += 1;
+
+        // Tell the caller what this future had to guess.
+        let guesses = simulation.outside();
+        durations.guessed_domain |= guesses.guessed_domain;
+        durations.has_stopped |= guesses.has_stopped;
+        durations.unknown.extend(guesses.unknown.first().copied());
+
+        // Further futures tell nothing new if they are all equal, or if the start is out of their reach.
+        let is_too_far = matches!(unsure, Some(UnknownStart::Far { .. })) && started.is_empty() && seed >= 2;
+        if !guesses.is_random || is_too_far {
             break;
         }
     }
+
     // The forecast may have been cut short by events unrelated to this run, so check whether the run could start at
     // all.
-    let doubtful = matches!(unsure, Some(UnknownStart::Ends | UnknownStart::Far { .. }));
+    let is_doubtful = matches!(unsure, Some(UnknownStart::Ends | UnknownStart::Far { .. }));
     if started.is_empty()
-        && doubtful
+        && is_doubtful
         && !is_booked_beyond_horizon(present, run)
         && !could_start(present, run, effort.steps / 4)
     {
         unsure = Some(UnknownStart::Never);
     }
+
+    summarize_futures(started, futures, unsure)
+}
+
+/// Returns the estimate from a number of `futures`. `started` has the start times of those in which the run started, and
+/// `unsure` the reason why it did not in the others.
+fn summarize_futures(mut started: Vec<Millis>, futures: u32, unsure: Option<UnknownStart>) -> Estimate {
+    debug_assert!(started.len() <= futures as usize);
     started.sort_unstable();
-    // Computes a percentile of the start times. The real outcome counts as one more sample, so too few simulations
-    // yield no 90th percentile.
+
+    // The real outcome counts as one more sample, so too few simulations yield no 90th percentile.
     let percentile = |percent: usize| {
         let rank = if futures == 1 { 1 } else { ((futures as usize + 1) * percent).div_ceil(100) };
         started.get(rank - 1).map(|after| after.0)
     };
     let p50_ms = percentile(50);
     let p90_ms = percentile(90);
+
     let earliest_ms = started.first().map(|after| after.0);
-    Estimate { p50_ms, p90_ms, earliest_ms, futures, unsure: unsure.filter(|_| p90_ms.is_none()) }
+    let unsure = if p90_ms.is_some() { None } else { unsure };
+    Estimate { p50_ms, p90_ms, earliest_ms, futures, unsure }
 }
 
+/// Runs `simulation` until `run` starts, for at most `steps`.
 fn follow(simulation: &mut Simulation<LikelyDurations>, run: RunId, steps: u64) -> FutureResult {
     let may_rent = !is_in_static_pool(simulation.state(), run);
     let started = reaches(simulation, run, steps);
+    if started == Some(true) {
+        return FutureResult::Started(simulation.elapsed());
+    }
+
     // An event with an unknown time may happen at any moment, so no earliest start can be reported in that case.
     let durations = simulation.outside();
-    FutureResult::NotStarted(match started {
-        Some(true) => return FutureResult::Started(simulation.elapsed()),
-        _ if durations.refused > 0 && may_rent => UnknownStart::Provider,
-        _ if durations.endless > 0 => UnknownStart::Ends,
-        None => UnknownStart::Far { not_before_ms: simulation.elapsed().0 },
-        Some(false) => UnknownStart::Never,
-    })
+    let why = if durations.refused > 0 && may_rent {
+        UnknownStart::Provider
+    } else if durations.endless > 0 {
+        UnknownStart::Ends
+    } else if started.is_none() {
+        UnknownStart::Far { not_before_ms: simulation.elapsed().0 }
+    } else {
+        UnknownStart::Never
+    };
+    FutureResult::NotStarted(why)
 }
 
 /// Returns whether `run` waits in a pool of machines, which asks no provider for VMs.
@@ -168,7 +195,8 @@ fn is_in_static_pool(state: &State, run: RunId) -> bool {
 ///
 /// Later windows do not count, since a run that fits between those of a weekly booking does so in the first week.
 fn is_booked_beyond_horizon(present: &IndexedFork, run: RunId) -> bool {
-    let (state, wall) = (present.state(), present.fork.wall);
+    let state = present.state();
+    let wall = present.fork.wall;
     let bookings = state.run(run).into_iter().flat_map(|run| state.list_pool_bookings(run.pool));
     let mut windows = bookings.filter_map(|stored| stored.booking.list_windows_from(wall).first());
     windows.any(|window| (window.from..window.until).contains(&wall.after(HORIZON)))
@@ -190,7 +218,9 @@ pub(super) fn reaches<O: DurationModel>(
 ) -> Option<bool> {
     let mut left = steps;
     while left > 0 && simulation.elapsed() <= HORIZON {
-        let Some(events) = simulation.step() else { return (!simulation.is_exhausted()).then_some(false) };
+        let Some(events) = simulation.step() else {
+            return if simulation.is_exhausted() { None } else { Some(false) };
+        };
         if events.iter().any(|event| starts(event, run)) {
             return Some(true);
         }
@@ -212,6 +242,7 @@ impl fmt::Display for Estimate {
                 None => write!(f, "its start cannot be estimated"),
             };
         };
+
         match self.p90_ms {
             _ if median < 1000 => write!(f, "it should start now"),
             Some(max) if max <= median + median / 8 => {

@@ -35,19 +35,23 @@ fn collect_known_domains(state: &State, id: NodeId, pool: PoolId) -> Option<Vec<
 #[derive(Clone, Copy, Debug, Default)]
 pub struct NothingEnds {
     boots: BootTimes,
-    near: Option<PoolId>,
+    /// The pool of the run, if the run needs nodes of one domain.
+    single_domain_pool: Option<PoolId>,
 }
 
 impl NothingEnds {
     /// Creates the model for a forecast about `run` in the cluster `present`.
     pub fn of(present: &IndexedFork, run: RunId) -> NothingEnds {
-        NothingEnds { boots: present.fork.boots, near: single_domain_pool(present.state(), run) }
+        NothingEnds {
+            boots: present.fork.boots,
+            single_domain_pool: single_domain_pool(present.state(), run),
+        }
     }
 }
 
 impl DurationModel for NothingEnds {
     fn boots_in(&mut self, state: &State, _: NodeId, pool: &Pool) -> Option<Millis> {
-        (!state.has_failed(pool)).then(|| self.boots.of(state, pool))
+        if state.has_failed(pool) { None } else { Some(self.boots.of(state, pool)) }
     }
 
     fn ends_in(&mut self, _: &State, _: &Attempt, _: Millis) -> Option<Millis> {
@@ -57,10 +61,11 @@ impl DurationModel for NothingEnds {
     /// Gives each new node a domain of its own if the run needs a single domain. The provider decides where a new node
     /// is, so no node is assumed to be near another.
     fn domain(&mut self, state: &State, node: NodeId, pool: PoolId) -> Option<String> {
-        self.near.filter(|near| *near == pool)?;
-        collect_known_domains(state, node, pool)
-            .filter(|known| !known.is_empty())
-            .map(|_| format!("of {node}"))
+        if self.single_domain_pool != Some(pool) {
+            return None;
+        }
+        let known = collect_known_domains(state, node, pool)?;
+        if known.is_empty() { None } else { Some(format!("of {node}")) }
     }
 }
 
@@ -101,7 +106,8 @@ pub struct LikelyDurations {
     /// The distribution of run times in each pool.
     run_times: Arc<BTreeMap<PoolId, RunTimeDistribution>>,
     boots: BootTimes,
-    near: Option<PoolId>,
+    /// The pool of the run, if the run needs nodes of one domain.
+    single_domain_pool: Option<PoolId>,
     seed: u64,
     pub(super) unknown_ends: UnknownEnds,
     /// Whether a random number was drawn. If not, every seed gives the same future.
@@ -126,7 +132,7 @@ impl LikelyDurations {
         LikelyDurations {
             run_times: Arc::new(RunTimeDistribution::of(present.state(), present.now())),
             boots: present.fork.boots,
-            near: single_domain_pool(present.state(), run),
+            single_domain_pool: single_domain_pool(present.state(), run),
             seed: 0,
             unknown_ends: UnknownEnds::default(),
             is_random: false,
@@ -175,6 +181,7 @@ impl LikelyDurations {
         if self.unknown.len() < REMEMBERED && self.unknown.iter().all(|(known, _)| *known != run) {
             self.unknown.push((run, why));
         }
+
         let rest = match self.unknown_ends {
             UnknownEnds::AsOthers => likely,
             UnknownEnds::Never => None,
@@ -189,14 +196,18 @@ impl LikelyDurations {
 
 impl DurationModel for LikelyDurations {
     fn boots_in(&mut self, state: &State, _: NodeId, pool: &Pool) -> Option<Millis> {
-        let refused = state.has_failed(pool);
-        self.refused += u64::from(refused);
-        (!refused).then(|| self.boots.of(state, pool))
+        if state.has_failed(pool) {
+            self.refused += 1;
+            return None;
+        }
+        Some(self.boots.of(state, pool))
     }
 
     fn ends_in(&mut self, state: &State, attempt: &Attempt, now: Millis) -> Option<Millis> {
         let soon = Millis::seconds(1);
         let run = attempt.slot.run;
+
+        // An attempt with a stated end is taken at its word until it is overdue.
         let until = attempt.stated_end();
         if until != Millis::NEVER {
             let late = now.since(until);
@@ -207,28 +218,42 @@ impl DurationModel for LikelyDurations {
                 _ => self.assume_remaining_time(run, UnknownDuration::Late, Some(late.max(soon))),
             };
         }
+
+        // Any other attempt takes as long as earlier ones in its pool.
         let ran = now.since(attempt.placed);
         let run_times = Arc::clone(&self.run_times);
         let Some(distribution) = state.node(attempt.node).and_then(|node| run_times.get(&node.pool)) else {
             return self.assume_remaining_time(run, UnknownDuration::NotStated, None);
         };
-        let why = distribution.unknown_after(ran);
-        if let Some(why) = why.filter(|_| self.unknown_ends != UnknownEnds::AsOthers) {
+
+        // The history may say too little about this attempt. Only the default assumption then still draws from it.
+        let unknown = distribution.unknown_after(ran);
+        if let Some(why) = unknown
+            && self.unknown_ends != UnknownEnds::AsOthers
+        {
             return self.assume_remaining_time(run, why, None);
         }
-        let takes =
-            distribution.draw_duration(ran, |below| self.draw((run.0, attempt.slot.element.into()), below));
-        let rest = Some(takes.since(ran).max(soon));
-        why.map_or(rest, |why| self.assume_remaining_time(run, why, rest))
+
+        let element = (run.0, attempt.slot.element.into());
+        let takes = distribution.draw_duration(ran, |below| self.draw(element, below));
+        let rest = takes.since(ran).max(soon);
+        match unknown {
+            Some(why) => self.assume_remaining_time(run, why, Some(rest)),
+            None => Some(rest),
+        }
     }
 
     fn domain(&mut self, state: &State, node: NodeId, pool: PoolId) -> Option<String> {
-        self.near.filter(|near| *near == pool)?;
+        if self.single_domain_pool != Some(pool) {
+            return None;
+        }
         let known = collect_known_domains(state, node, pool)?;
         self.guessed_domain = true;
-        let own = || Some(format!("of {node}"));
+
+        // The worst case for the run is a new domain, and the best case the one that has the most nodes.
+        let new_domain = || Some(format!("of {node}"));
         match self.unknown_ends {
-            UnknownEnds::Never | UnknownEnds::AtOnceOf(_) => own(),
+            UnknownEnds::Never | UnknownEnds::AtOnceOf(_) => new_domain(),
             UnknownEnds::AtOnce => {
                 let nodes = |domain: &&str| known.iter().filter(|other| *other == domain).count();
                 known.iter().copied().max_by_key(nodes).map(str::to_owned)
@@ -237,7 +262,7 @@ impl DurationModel for LikelyDurations {
             // Draw uniformly between the domain of each other node and a new domain.
             UnknownEnds::AsOthers | UnknownEnds::AfterAnHour => {
                 let at = self.draw((u64::MAX, node.0), known.len() as u64 + 1) as usize;
-                known.get(at).map(|domain| (*domain).to_owned()).or_else(own)
+                known.get(at).map(|domain| (*domain).to_owned()).or_else(new_domain)
             }
         }
     }

@@ -12,11 +12,14 @@ use std::fmt;
 pub(super) fn find_reasons(present: &IndexedFork, run: RunId) -> Vec<Blocker> {
     let found = find_fallback_obstacles(&present.fork.plan_input(), &present.index, run);
     let state = present.state();
+
+    // Where a pool's limits are the obstacle, also state the rule that the run would break.
     let limiting = found.blocked.iter().filter(|(obstacle, _)| *obstacle == MoveObstacle::Limits);
     let rules = Vec::from_iter(limiting.filter_map(|(_, name)| {
         let (pool, _) = state.find_pool(state.run(run)?.workspace, name)?;
         Some(Blocker::LimitRule { rule: state.describe_move_violation(run, pool)? })
     }));
+
     let delayed = group(found.delayed)
         .map(|(due, pools)| Blocker::FallbackNotDue { pools, left_ms: due.since(present.now()).0 });
     let blocked = group(found.blocked).map(|(obstacle, pools)| Blocker::CannotMove { pools, obstacle });
@@ -32,7 +35,8 @@ fn group<K: Ord>(pools: Vec<(K, String)>) -> impl Iterator<Item = (K, Vec<String
 }
 
 pub(super) fn write_delay(f: &mut fmt::Formatter<'_>, pools: &[String], left_ms: u64) -> fmt::Result {
-    let (pools, left) = (pools.join(" or "), format_span(left_ms));
+    let pools = pools.join(" or ");
+    let left = format_span(left_ms);
     write!(f, "it may fall back to pool {pools} in {left}, when it has waited for `fallback_after`")
 }
 

@@ -61,11 +61,14 @@ impl Fork {
 
     /// Lists the attempts that the next window of a booking will stop, unless they end earlier than expected.
     pub fn list_displaced_attempts(&self, workspace: &str, booking: &str) -> Vec<Fence> {
-        let (input, stored) = (self.plan_input(), self.state.find_booking(workspace, booking));
-        let planned =
-            stored.map(|stored| plan::bookings::list_planned(&input, stored.pool)).unwrap_or_default();
-        let planned = planned.iter().find(|planned| planned.stored.booking.name == booking);
-        planned.map(|planned| planned.list_displaced(&input)).unwrap_or_default()
+        let input = self.plan_input();
+        let Some(stored) = self.state.find_booking(workspace, booking) else { return Vec::new() };
+
+        let planned = plan::bookings::list_planned(&input, stored.pool);
+        match planned.iter().find(|planned| planned.stored.booking.name == booking) {
+            Some(planned) => planned.list_displaced(&input),
+            None => Vec::new(),
+        }
     }
 
     /// Returns the command by which `lender` starts a child of its run on its resources now, or `None` if no child can
@@ -122,18 +125,22 @@ impl IndexedFork {
         IndexedFork { position: Some((id, position.unwrap_or_default())), ..present }
     }
 
+    /// Returns the queue position of the run `id`. That of any run but the one passed to `around` follows from ranks alone.
     pub(super) fn position(&self, id: RunId) -> QueuePosition {
-        if let Some((_, position)) = self.position.filter(|(known, _)| *known == id) {
+        if let Some((known, position)) = self.position
+            && known == id
+        {
             return position;
         }
-        let run = self.state().run(id);
-        let found = run.and_then(|run| {
-            let pool = self.state().pool(run.pool)?;
-            let queue = self.index.queue(run.pool)?;
+
+        if let Some(run) = self.state().run(id)
+            && let Some(pool) = self.state().pool(run.pool)
+            && let Some(queue) = self.index.queue(run.pool)
+        {
             let (ahead, waiting) = queue.position(Rank::of(id, run, &pool.settings));
-            Some(QueuePosition { ahead, waiting, ..QueuePosition::default() })
-        });
-        found.unwrap_or_default()
+            return QueuePosition { ahead, waiting, ..QueuePosition::default() };
+        }
+        QueuePosition::default()
     }
 
     /// Returns the replicated state of the fork.
@@ -148,17 +155,21 @@ impl IndexedFork {
 
     /// Returns whether runs are waiting for `pool`, and run quotas keep every one of them from starting.
     pub fn waits_only_for_quota(&self, pool: PoolId) -> bool {
-        let (state, input) = (self.state(), self.fork.plan_input());
-        let Some(queue) =
-            self.index.queue(pool).filter(|queue| queue.runs() > 0 && !state.run_quota().is_empty())
-        else {
+        let state = self.state();
+        let Some(queue) = self.index.queue(pool) else { return false };
+        if queue.runs() == 0 || state.run_quota().is_empty() {
             return false;
-        };
+        }
+
+        let input = self.fork.plan_input();
         let quota = state.copy_quota_for_plan(self.moment());
         let Some(constraints) = PoolConstraints::find(&input, pool, &quota) else { return false };
+
+        // Descend into a branch of the queue only if quota allows its smallest demand, and stop at the first run that it allows.
         let mut is_any_allowed = false;
         queue.search(|_, demands| {
-            let (first, min) = (demands.bounds.first.run(), &demands.bounds.min);
+            let first = demands.bounds.first.run();
+            let min = &demands.bounds.min;
             let may_start = !is_any_allowed && constraints.count_allowed(first, min) > 0;
             is_any_allowed |= may_start && demands.is_item();
             may_start
@@ -184,8 +195,13 @@ impl IndexedFork {
     /// gang. Returns `None` if there is no such gang.
     pub(super) fn find_blocking_gang(&self, id: RunId, run: &Run) -> Option<(RunId, u32)> {
         let (gang, members) = plan::find_reserved_gang(&self.fork.plan_input(), &self.index, run.workspace)?;
-        (gang != id && self.state().find_queue_band(gang)? >= self.state().find_queue_band(id)?)
-            .then_some((gang, members))
+        if gang == id {
+            return None;
+        }
+
+        // A run of a higher band may pass the gang.
+        let is_gang_first = self.state().find_queue_band(gang)? >= self.state().find_queue_band(id)?;
+        is_gang_first.then_some((gang, members))
     }
 
     pub(super) fn mark_all(&mut self) {

@@ -27,6 +27,7 @@ pub(super) fn count_gpu_stock(state: &State, gpus: impl Iterator<Item = (NodeId,
             *counts.entry((model, memory_mib)).or_default() += 1;
         }
     }
+
     let to_stock = |((model, memory_mib), count): ((&str, u64), u32)| GpuStock {
         model: model.to_owned(),
         memory_mib,
@@ -38,7 +39,8 @@ pub(super) fn count_gpu_stock(state: &State, gpus: impl Iterator<Item = (NodeId,
 /// Lists the GPUs that would suit the run but are out of service, on those of `nodes` that have too few free GPUs for
 /// the run.
 fn list_blocking_gpus(capacity: &UsableCapacity<'_>, nodes: &[NodeId]) -> Vec<(NodeId, usize)> {
-    let (state, demand) = (capacity.view.input.state, &capacity.demand);
+    let state = capacity.view.input.state;
+    let demand = &capacity.demand;
     let is_short = |node: &NodeId| {
         capacity.find_free(*node).is_some_and(|free| match demand.need {
             Need::WholeNode => true,
@@ -48,6 +50,7 @@ fn list_blocking_gpus(capacity: &UsableCapacity<'_>, nodes: &[NodeId]) -> Vec<(N
             }),
         })
     };
+
     let mut found = Vec::new();
     for node in nodes.iter().copied().filter(is_short) {
         let blocked = state.find_blocked_gpus(node).union(find_taken_gpus(capacity, node));
@@ -72,7 +75,9 @@ fn find_taken_gpus(capacity: &UsableCapacity<'_>, node: NodeId) -> Devices {
 /// Returns a blocker, with the cause, for each of the first few out-of-service GPUs that the run could otherwise use.
 #[deny(clippy::wildcard_enum_match_arm)]
 pub(super) fn find_gpu_outages(capacity: &UsableCapacity<'_>, nodes: &[NodeId]) -> Vec<Blocker> {
-    let (state, gpus) = (capacity.view.input.state, list_blocking_gpus(capacity, nodes));
+    let state = capacity.view.input.state;
+    let gpus = list_blocking_gpus(capacity, nodes);
+
     let describe = |(at, &(node, device)): (usize, &(NodeId, usize))| {
         let (cause, why) = match state.find_gpu_outage(node, device) {
             Some(GpuOutage::Unhealthy(why)) => (GpuOutageCause::Unhealthy, why),
@@ -81,6 +86,9 @@ pub(super) fn find_gpu_outages(capacity: &UsableCapacity<'_>, nodes: &[NodeId]) 
             Some(_) => unreachable_variant(),
             None => (GpuOutageCause::Exclusive, ""),
         };
+
+        // The last GPU that is named also counts those that are not.
+        let others = if at + 1 == NAMED_GPUS { (gpus.len() - NAMED_GPUS) as u64 } else { 0 };
         Blocker::GpuOutOfService {
             pool: capacity.view.pool.settings.name.clone(),
             node: node.to_string(),
@@ -88,9 +96,10 @@ pub(super) fn find_gpu_outages(capacity: &UsableCapacity<'_>, nodes: &[NodeId]) 
             device: device as u8,
             cause,
             why: why.to_owned(),
-            others: if at + 1 == NAMED_GPUS { (gpus.len() - NAMED_GPUS) as u64 } else { 0 },
+            others,
         }
     };
+
     gpus.iter().take(NAMED_GPUS).enumerate().map(describe).collect()
 }
 
@@ -137,6 +146,7 @@ pub(super) fn write_gpu_reason(f: &mut fmt::Formatter<'_>, blocker: &Blocker) ->
                 GpuOutageCause::Exclusive => write!(f, "admits only one process, and another run holds it")?,
                 GpuOutageCause::Foreign => write!(f, "is used outside Tidegate{why}")?,
             }
+
             match others {
                 0 => Ok(()),
                 1 => write!(f, "; 1 more GPU is out of service"),
@@ -150,12 +160,14 @@ pub(super) fn write_gpu_reason(f: &mut fmt::Formatter<'_>, blocker: &Blocker) ->
                 Some(..2) => write!(f, "a GPU")?,
                 Some(needed) => write!(f, "{needed} GPUs")?,
             }
+
             match (model, is_uniform) {
                 (Some(model), true) => write!(f, " of one model that matches {model}")?,
                 (Some(model), false) => write!(f, " of model {model}")?,
                 (None, true) => write!(f, " of one model")?,
                 (None, false) => {}
             }
+
             if *min_memory_mib > 0 {
                 write!(f, " with at least {} of memory", format_memory(*min_memory_mib))?;
             }
@@ -182,6 +194,7 @@ fn format_stock(stock: &[GpuStock]) -> String {
             if *memory_mib > 0 { format!(" ({})", format_memory(*memory_mib)) } else { String::new() };
         format!("{count} of {model}{memory}")
     };
+
     let named = stock.iter().take(NAMED_KINDS).map(format).collect::<Vec<_>>().join(", ");
     match stock.len() {
         0 => "no GPU".to_owned(),

@@ -27,29 +27,45 @@ pub(super) fn find_misfits(state: &State, id: RunId, run: &Run, pool: &Pool) -> 
     if let Some(closed) = find_isolation_misfit(state, id) {
         return vec![closed];
     }
+
+    // A run without requirements suits every node, and a pool can rent more of the VMs that meet them.
     let is_met_by_vms = state.matches_vms(run.pool, id) && !state.machines().has_pool(run.pool);
     if run.demand().require == 0 || (is_met_by_vms && !pool.is_this_machine()) {
         return Vec::new();
     }
+
+    // Only the machines that the run's choice of names allows count from here on.
     let choice = state.settings(id).map(|settings| &settings.machines);
     let is_allowed =
         |node: &NodeId| choice.is_none_or(|choice| choice.allows(state.find_machine_name(*node)));
     let of_pool = state.nodes().filter(|(_, node)| node.pool == run.pool).map(|(node, _)| node);
     let nodes: Vec<NodeId> = of_pool.filter(is_allowed).collect();
-    if let Some(named) = describe_named_machines(state, id, true).filter(|_| nodes.is_empty()) {
+    if nodes.is_empty()
+        && let Some(named) = describe_named_machines(state, id, true)
+    {
         return vec![named];
     }
-    let of_gpus = find_gpu_misfit(state, (id, run), pool, &nodes);
+
     // If a GPU has the right model but too little memory, do not also report a missing label.
-    let has_model = matches!(&of_gpus, Some(Blocker::NoSuchGpus { model, .. })
-        if nodes.iter().any(|node| !state.select_gpus(*node, model.as_deref(), 0).is_empty()));
+    let gpu_misfit = find_gpu_misfit(state, (id, run), pool, &nodes);
+    let has_model = match &gpu_misfit {
+        Some(Blocker::NoSuchGpus { model, .. }) => {
+            nodes.iter().any(|node| !state.select_gpus(*node, model.as_deref(), 0).is_empty())
+        }
+        _ => false,
+    };
     let labels = list_required_labels(state, id);
     let lacks_labels = !labels.is_empty()
         && !has_model
         && !is_met_by_vms
         && !nodes.iter().any(|node| state.is_suitable_machine(*node, id));
-    let of_labels = lacks_labels.then(|| Blocker::Labels { pool: pool.settings.name.clone(), labels });
-    let mut misfits: Vec<Blocker> = of_labels.into_iter().chain(of_gpus).collect();
+
+    let mut misfits = Vec::new();
+    if lacks_labels {
+        misfits.push(Blocker::Labels { pool: pool.settings.name.clone(), labels });
+    }
+    misfits.extend(gpu_misfit);
+
     if !misfits.is_empty() {
         misfits.extend(describe_named_machines(state, id, false));
     } else if state.machines().has_pool(run.pool) && lacks_capable_nodes(state, id, run, pool, &nodes) {
@@ -78,6 +94,7 @@ pub(super) fn find_outdated_agents(state: &State, id: RunId, run: &Run) -> Optio
             && state.is_suitable_machine(*node, id)
             && is_large_enough(state, *node, run, pool)
     });
+
     let name = |node: NodeId| state.find_machine_name(node).map_or_else(|| node.to_string(), str::to_owned);
     let names: BTreeSet<String> = outdated.map(name).collect();
     let others = names.len().saturating_sub(NAMED_OUTDATED) as u64;
@@ -88,7 +105,9 @@ pub(super) fn find_outdated_agents(state: &State, id: RunId, run: &Run) -> Optio
 /// Names the machines that a run could use if they had the tools for its environment.
 pub(super) fn find_missing_tools(state: &State, id: RunId, run: &Run) -> Option<Blocker> {
     let pool = state.pool(run.pool)?;
-    let (mut nodes, mut missing) = (Vec::new(), BuildTools::NONE);
+
+    let mut nodes = Vec::new();
+    let mut missing = BuildTools::NONE;
     for (node, _) in state.nodes().filter(|(_, node)| node.pool == run.pool) {
         let own = state.find_missing_tools(node, id);
         if !own.is_empty() && state.is_suitable_machine(node, id) && is_large_enough(state, node, run, pool) {
@@ -96,12 +115,15 @@ pub(super) fn find_missing_tools(state: &State, id: RunId, run: &Run) -> Option<
             missing = missing.union(own);
         }
     }
-    (!nodes.is_empty()).then(|| Blocker::LimitRule {
-        rule: format!(
-            "it waits for a machine that can build its environment; an operator can install {missing} on {}",
-            name_machines(state, &nodes)
-        ),
-    })
+    if nodes.is_empty() {
+        return None;
+    }
+
+    let rule = format!(
+        "it waits for a machine that can build its environment; an operator can install {missing} on {}",
+        name_machines(state, &nodes)
+    );
+    Some(Blocker::LimitRule { rule })
 }
 
 /// Writes a [`Blocker::OutdatedAgents`] as a sentence.
@@ -116,9 +138,14 @@ pub(super) fn write_outdated(f: &mut fmt::Formatter<'_>, machines: &[String], ot
 
 /// Tells which machines a run names, since the other reasons count only those that it may use.
 pub(super) fn describe_named_machines(state: &State, id: RunId, leaves_none: bool) -> Option<Blocker> {
-    let choice = state.settings(id).map(|settings| &settings.machines).filter(|choice| choice.has_names())?;
-    let (only, except) = (choice.only.iter().cloned().collect(), choice.except.iter().cloned().collect());
-    let partition = state.settings(id)?.find_partition().map(str::to_owned);
+    let settings = state.settings(id)?;
+    if !settings.machines.has_names() {
+        return None;
+    }
+
+    let only = settings.machines.only.iter().cloned().collect();
+    let except = settings.machines.except.iter().cloned().collect();
+    let partition = settings.find_partition().map(str::to_owned);
     Some(Blocker::NamedMachines { only, except, leaves_none, partition })
 }
 
@@ -133,6 +160,7 @@ pub(super) fn write_named(f: &mut fmt::Formatter<'_>, blocker: &Blocker) -> fmt:
         _ => format!("machines {}", names.join(", ")),
     };
     let allowed: Vec<String> = only.iter().filter(|name| !except.contains(name)).cloned().collect();
+
     if let Some(partition) = partition {
         write!(f, "in partition {partition}, ")?;
     }
@@ -157,7 +185,11 @@ fn find_size_misfit(state: &State, id: RunId, run: &Run, pool: &Pool) -> Option<
         Need::Part(part) => part,
         Need::WholeNode => state.settings(id)?.least_machine.as_deref()?,
     };
-    (!pool.can_hold(&Need::Part(*part))).then(|| Blocker::TooLarge {
+    if pool.can_hold(&Need::Part(*part)) {
+        return None;
+    }
+
+    Some(Blocker::TooLarge {
         pool: pool.settings.name.clone(),
         need: amount(part),
         largest: state.largest_machines(run.pool),
@@ -173,7 +205,18 @@ fn find_gpu_misfit(
     nodes: &[NodeId],
 ) -> Option<Blocker> {
     let settings = state.settings(id)?;
-    let (model, requirement) = (settings.require.get(GPU_LABEL), settings.gpus);
+    let model = settings.require.get(GPU_LABEL);
+    let requirement = settings.gpus;
+    let has_requirement = model.is_some() || !requirement.is_empty();
+
+    // Without GPU records, the model is known only from the node's label, and `Blocker::Labels` reports a mismatch.
+    let is_only_label =
+        requirement.is_empty() && nodes.iter().all(|node| state.gpu_records(*node).is_empty());
+    if !has_requirement || is_only_label || nodes.is_empty() {
+        return None;
+    }
+
+    // A run that takes a whole node needs all of its GPUs to match.
     let needed = match run.need {
         Need::Part(part) => Some(part.gpu_milli.div_ceil(1000)),
         Need::WholeNode => None,
@@ -182,25 +225,25 @@ fn find_gpu_misfit(
     let has_enough = |&node: &NodeId| {
         let matching = state.find_matching_gpus(node, id);
         let stock = count_gpu_stock(state, [(node, matching.intersection(list_gpus(node)))].into_iter());
-        let count_model = |kind: &GpuStock| -> u32 {
-            let equal = stock.iter().filter(|other| !requirement.is_uniform || other.model == kind.model);
-            equal.map(|other| other.count).sum()
+
+        // If the run needs a single model, only the GPUs of the most frequent one count.
+        let count_usable_with = |kind: &GpuStock| -> u32 {
+            let usable = stock.iter().filter(|other| !requirement.is_uniform || other.model == kind.model);
+            usable.map(|other| other.count).sum()
         };
-        let count = stock.iter().map(count_model).max().unwrap_or(0);
-        !matching.is_empty() && count >= needed.unwrap_or(list_gpus(node).count() as u32)
+        let usable = stock.iter().map(count_usable_with).max().unwrap_or(0);
+        !matching.is_empty() && usable >= needed.unwrap_or(list_gpus(node).count() as u32)
     };
-    // Without GPU records, the model is known only from the node's label, and `Blocker::Labels` reports a mismatch.
-    let is_only_label =
-        requirement.is_empty() && nodes.iter().all(|node| state.gpu_records(*node).is_empty());
-    let has_requirement = model.is_some() || !requirement.is_empty();
-    (has_requirement && !is_only_label && !nodes.is_empty() && !nodes.iter().any(has_enough)).then(|| {
-        Blocker::NoSuchGpus {
-            pool: pool.settings.name.clone(),
-            needed,
-            model: model.cloned(),
-            min_memory_mib: requirement.min_memory_mib,
-            is_uniform: requirement.is_uniform,
-            present: count_gpu_stock(state, nodes.iter().map(|node| (*node, list_gpus(*node)))),
-        }
+    if nodes.iter().any(has_enough) {
+        return None;
+    }
+
+    Some(Blocker::NoSuchGpus {
+        pool: pool.settings.name.clone(),
+        needed,
+        model: model.cloned(),
+        min_memory_mib: requirement.min_memory_mib,
+        is_uniform: requirement.is_uniform,
+        present: count_gpu_stock(state, nodes.iter().map(|node| (*node, list_gpus(*node)))),
     })
 }

@@ -24,23 +24,29 @@ pub fn list_newly_stopped(before: &Fork, after: &Fork) -> BTreeMap<RunId, String
     stopped.filter_map(|(fence, reason)| Some((before.state.attempt(fence)?.slot.run, reason))).collect()
 }
 
+/// Lists the running attempts of `fork` that would be stopped if nothing ended or was submitted, each with the reason.
 fn list_stopped(fork: &Fork) -> BTreeMap<Fence, String> {
     let state = &fork.state;
-    let protected =
+
+    // Simulate until no attempt is protected by its `min_run_time` any more.
+    let min_run_time =
         state.pools().map(|(_, pool)| pool.settings.policy.min_run_time).max().unwrap_or_default();
-    let end = fork.now.after(protected).after(HORIZON);
+    let end = fork.now.after(min_run_time).after(HORIZON);
     let mut simulation = Simulation::from(IndexedFork::of(fork.clone()), NothingEnds::default());
     for _ in 0..MAX_STEPS {
         if simulation.step_until(end).is_none() {
             break;
         }
     }
+
     let mut stopped = BTreeMap::new();
     for (fence, _) in state.attempts() {
         if simulation.state().attempt(fence).is_none_or(|attempt| attempt.stopping.is_some()) {
             stopped.insert(fence, "a waiting run would take its place".to_owned());
         }
     }
+
+    // The next window of a booking may lie beyond the simulation.
     for booking in state.bookings().map(|stored| &stored.booking) {
         if !booking.list_windows_from(fork.wall).is_empty() {
             for fence in fork.list_displaced_attempts(&booking.workspace, &booking.name) {
@@ -54,29 +60,43 @@ fn list_stopped(fork: &Fork) -> BTreeMap<Fence, String> {
 /// Lists the unfinished runs that could start in an otherwise empty cluster `before`, but not `after`, each with the
 /// reason. A running run is listed too, since it could not start again after a stop.
 pub fn list_newly_blocked(before: &State, after: &State) -> BTreeMap<RunId, String> {
-    let [old, new] = [before, after].map(|state| {
+    let copy_unused_quota = |state: &State| {
         let mut quota = state.copy_quota_for_plan(state.moment());
         quota.clear_use(state.moment());
         quota
-    });
-    let open = after.runs.iter().filter(|(_, run)| run.ended.is_none() && run.has_pool());
-    let blocked = open.filter_map(|(id, run)| {
-        let reason = find_lasting_obstacle(after, &new, id, run)?;
-        find_lasting_obstacle(before, &old, id, before.run(id)?).is_none().then_some((id, reason))
-    });
-    blocked.collect()
+    };
+    let old_quota = copy_unused_quota(before);
+    let new_quota = copy_unused_quota(after);
+
+    let mut blocked = BTreeMap::new();
+    for (id, run) in after.runs.iter().filter(|(_, run)| run.ended.is_none() && run.has_pool()) {
+        if let Some(reason) = find_lasting_obstacle(after, &new_quota, id, run)
+            && let Some(old_run) = before.run(id)
+            && find_lasting_obstacle(before, &old_quota, id, old_run).is_none()
+        {
+            blocked.insert(id, reason);
+        }
+    }
+    blocked
 }
 
+/// Describes what would keep `run` from starting even in an empty cluster. `unused` is the ledger of run quotas without any
+/// use.
 fn find_lasting_obstacle(state: &State, unused: &RunQuotas, id: RunId, run: &Run) -> Option<String> {
-    let (pool, now) = (state.pool(run.pool)?, state.moment());
+    let pool = state.pool(run.pool)?;
     if let Some(misfit) = find_misfits(state, id, run, pool).first() {
         return Some(misfit.format_without_hint());
     }
+
     let size = run.elastic().map_or(run.members(), |elastic| elastic.min);
     let workspace = state.workspaces().find(|workspace| *workspace.name == *pool.settings.workspace)?;
-    if let Some(max) = workspace.limits.max_running.filter(|max| *max < size) {
+    if let Some(max) = workspace.limits.max_running
+        && max < size
+    {
         return Some(format!("`max_running` of its workspace is {max}, and it needs {size}"));
     }
+
+    // A pool of VMs must be able to grow to the run's size.
     if !state.machines().has_pool(run.pool) {
         let nodes = u64::from(size).div_ceil(u64::from(elements_on(pool.capacity(), &run.need)).max(1));
         if nodes > u64::from(pool.settings.max_instances) {
@@ -89,18 +109,23 @@ fn find_lasting_obstacle(state: &State, unused: &RunQuotas, id: RunId, run: &Run
             return Some(reason);
         }
     }
+
+    // A run quota is an obstacle if it forbids the run wherever it starts, or on each of the suitable nodes.
     if !unused.covers(&pool.settings) {
         return None;
     }
-    let find = |node| {
+    let find_on = |node| {
         let holding = state.find_holding(id, pool, run.need, size, node);
-        unused.list_obstacles(&state.find_subject(id, pool), &[holding], now).pop()
+        unused.list_obstacles(&state.find_subject(id, pool), &[holding], state.moment()).pop()
     };
-    let on_all_nodes = || {
-        let nodes = list_suitable_nodes(state, id, run, pool).into_iter();
-        nodes.map(|node| find(Some(node))).collect::<Option<Vec<_>>>()?.pop()
-    };
-    let QuotaObstacle { key, cause, needed, .. } = find(None).or_else(on_all_nodes)?;
+    let mut obstacle = find_on(None);
+    if obstacle.is_none() {
+        for node in list_suitable_nodes(state, id, run, pool) {
+            obstacle = Some(find_on(Some(node))?);
+        }
+    }
+
+    let QuotaObstacle { key, cause, needed, .. } = obstacle?;
     let scale = key.scope.unit.scale();
     Some(match cause {
         QuotaCause::Limit(limit) => {
@@ -122,6 +147,10 @@ fn find_vm_limit(state: &State, pool: &PoolSettings, nodes: u64) -> Option<Strin
             && (key.team.is_none() || key.team == pool.team)
     });
     let limit = keys.filter_map(|key| state.quota().allowance(&key)?.most()).min()?;
+
     let needed = nodes * u64::from(pool.size.capacity.vcpu);
-    (needed > limit).then(|| format!("the quota of VMs allows {limit} vCPUs, and its nodes need {needed}"))
+    if needed <= limit {
+        return None;
+    }
+    Some(format!("the quota of VMs allows {limit} vCPUs, and its nodes need {needed}"))
 }

@@ -48,6 +48,8 @@ pub fn list_shares(fork: &Fork, id: PoolId) -> Vec<TeamFractions> {
     let Some(pool) = fork.state.pool(id) else { return Vec::new() };
     let input = fork.plan_input();
     let shares = PoolShares::new(&input, pool);
+
+    // Collect those who have used the pool, and add those who wait for it.
     let mut teams = list_rivals(&pool.teams);
     let mut people: BTreeMap<&str, _> =
         pool.people.iter().map(|(team, users)| (&**team, list_rivals(users))).collect();
@@ -57,6 +59,8 @@ pub fn list_shares(fork: &Fork, id: PoolId) -> Vec<TeamFractions> {
             people.entry(lane.team()).or_default().entry(lane.user()).or_default().is_waiting = true;
         }
     }
+
+    // Divide the pool between the teams, and each team's part between its people.
     let whole = ShareFractions { weight: 1, entitled: 1.0, present: 1.0, recent: 1.0 };
     let teams = divide(whole, &teams, &|team| shares.find_team_weight(team), fork.now);
     let describe = |(team, share): (String, ShareFractions)| {
@@ -79,16 +83,24 @@ fn divide(
     now: Millis,
 ) -> BTreeMap<String, ShareFractions> {
     let is_active = |child: &ShareRival| child.is_waiting || child.history.rate() > 0;
-    let (mut weights, mut present, mut recent) = (0.0, 0.0, 0.0);
+
+    let mut active_weights = 0.0;
+    let mut present = 0.0;
+    let mut recent = 0.0;
     for (name, child) in children {
-        weights += if is_active(child) { f64::from(find_weight(name)) } else { 0.0 };
+        if is_active(child) {
+            active_weights += f64::from(find_weight(name));
+        }
         present += child.history.rate() as f64;
         recent += child.history.value(now) as f64;
     }
+
     let fraction = |part: f64, whole: f64| if whole > 0.0 { part / whole } else { 0.0 };
     let describe = |(name, child): (&&str, &ShareRival)| {
+        // An idle child is shown what it would be entitled to if it joined the active ones.
         let weight = find_weight(name);
-        let weights = weights + if is_active(child) { 0.0 } else { f64::from(weight) };
+        let weights = if is_active(child) { active_weights } else { active_weights + f64::from(weight) };
+
         let share = ShareFractions {
             weight,
             entitled: parent.entitled * fraction(weight.into(), weights),

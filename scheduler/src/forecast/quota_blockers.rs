@@ -33,7 +33,8 @@ pub(super) struct QuotaFindings {
 /// Returns a copy of the run quota ledger as a planning pass would use it for `run`. A pass charges claims in advance,
 /// so the run's own claim is refunded.
 pub(super) fn copy_ledger(present: &IndexedFork, id: RunId) -> RunQuotas {
-    let (state, now) = (present.state(), present.moment());
+    let state = present.state();
+    let now = present.moment();
     let mut quota = state.copy_quota_for_plan(now);
     state.refund_claim(&mut quota, id, now);
     quota
@@ -52,34 +53,55 @@ pub(super) fn list_suitable_nodes(state: &State, id: RunId, run: &Run, pool: &Po
 
 /// Finds the run quota accounts that forbid the run `id` to start, on all nodes of its pool or on some.
 pub(super) fn find_quota_blockers(present: &IndexedFork, id: RunId) -> QuotaFindings {
-    let (state, now) = (present.state(), present.moment());
-    let found = state.run(id).and_then(|run| Some((run, state.pool(run.pool)?)));
-    let Some((run, pool)) = found.filter(|(_, pool)| state.run_quota().covers(&pool.settings)) else {
+    let state = present.state();
+    let now = present.moment();
+    let Some(run) = state.run(id) else { return QuotaFindings::default() };
+    let Some(pool) = state.pool(run.pool) else { return QuotaFindings::default() };
+    if !state.run_quota().covers(&pool.settings) {
         return QuotaFindings::default();
-    };
+    }
+
     let quota = copy_ledger(present, id);
-    let describe = |obstacle, nodes| build_blocker(state, &quota, (id, run), obstacle, nodes, now);
+    let describe_all = |obstacles: Vec<QuotaObstacle>, rounding_rule: &str| {
+        let mut blockers = Vec::from_iter(find_rounding_rule(&obstacles, rounding_rule));
+        for obstacle in obstacles {
+            blockers.push(build_blocker(state, &quota, (id, run), obstacle, None, now));
+        }
+        blockers
+    };
+
+    // Some accounts forbid the run wherever it starts.
     let everywhere = state.list_obstacles_on(&quota, id, &[], now);
     if !everywhere.is_empty() {
-        let rule = find_rounding_rule(&everywhere, "fractions count as the GPUs that they occupy");
-        let blockers =
-            rule.into_iter().chain(everywhere.into_iter().map(|obstacle| describe(obstacle, None))).collect();
+        let blockers = describe_all(everywhere, "fractions count as the GPUs that they occupy");
         return QuotaFindings { blockers, holds_run: true };
     }
 
     // Quota may leave a fraction only the GPUs that its accounts occupy already.
-    let apart =
-        Holding { needs_empty_devices: true, ..state.find_holding(id, pool, run.need, run.members(), None) };
-    let elsewhere = quota.list_obstacles(&state.find_subject(id, pool), &[apart], now);
-    if !elsewhere.is_empty() {
-        let text = "fractions count as the GPUs that they occupy, so it waits for room on one that is counted already";
-        let rule = find_rounding_rule(&elsewhere, text);
-        let blockers =
-            rule.into_iter().chain(elsewhere.into_iter().map(|obstacle| describe(obstacle, None))).collect();
-        return QuotaFindings { blockers, holds_run: false };
+    let holding = state.find_holding(id, pool, run.need, run.members(), None);
+    let holding = Holding { needs_empty_devices: true, ..holding };
+    let on_empty_gpus = quota.list_obstacles(&state.find_subject(id, pool), &[holding], now);
+    if !on_empty_gpus.is_empty() {
+        let rule = "fractions count as the GPUs that they occupy, so it waits for room on one that is counted already";
+        return QuotaFindings { blockers: describe_all(on_empty_gpus, rule), holds_run: false };
     }
 
-    // A run is charged the same on all nodes of one size and GPU model, so check only one node of each kind.
+    find_blockers_by_node(present, &quota, (id, run), pool)
+}
+
+/// Finds the accounts that forbid a run on certain nodes, such as those with a GPU model that has a limit.
+fn find_blockers_by_node(
+    present: &IndexedFork,
+    quota: &RunQuotas,
+    (id, run): (RunId, &Run),
+    pool: &Pool,
+) -> QuotaFindings {
+    let state = present.state();
+    let now = present.moment();
+    let find_obstacles = |node, members| state.list_obstacles_on(quota, id, &[(node, members)], now);
+
+    // A run is charged the same on all nodes of one size and GPU model, so check only one node of each kind. A node with
+    // several models is a kind of its own.
     let mut kinds: BTreeMap<_, (NodeId, u64)> = BTreeMap::new();
     for node in list_suitable_nodes(state, id, run, pool) {
         let kind = (
@@ -87,14 +109,12 @@ pub(super) fn find_quota_blockers(present: &IndexedFork, id: RunId) -> QuotaFind
             state.gpu_model(node),
             state.find_gpu_names(node).is_mixed().then_some(node),
         );
-        kinds.entry(kind).or_insert((node, 0)).1 += 1;
+        let (_, nodes) = kinds.entry(kind).or_insert((node, 0));
+        *nodes += 1;
     }
-    let find_obstacles = |node, members| state.list_obstacles_on(&quota, id, &[(node, members)], now);
-    // Quota may allow each member of a gang on its own, but not the whole gang.
-    let input = present.fork.plan_input();
-    let holds_run = PoolConstraints::find(&input, run.pool, &quota)
-        .is_some_and(|constraints| constraints.count_allowed(id, &run.demand()) == 0)
-        || (!kinds.is_empty() && kinds.values().all(|(node, _)| !find_obstacles(*node, 1).is_empty()));
+    let all_nodes: u64 = kinds.values().map(|(_, nodes)| nodes).sum();
+
+    // Count the nodes that each obstacle closes to the run.
     let mut obstacles: Vec<(QuotaObstacle, u64)> = Vec::new();
     for &(node, nodes) in kinds.values() {
         for obstacle in find_obstacles(node, run.members()) {
@@ -104,22 +124,31 @@ pub(super) fn find_quota_blockers(present: &IndexedFork, id: RunId) -> QuotaFind
             }
         }
     }
-    let all: u64 = kinds.values().map(|(_, nodes)| nodes).sum();
-    let holds_run = holds_run || obstacles.iter().any(|(_, nodes)| *nodes == all);
-    let blockers =
-        obstacles.into_iter().map(|(obstacle, nodes)| describe(obstacle, (nodes < all).then_some(nodes)));
+
+    // The run is held if the planner allows it no start, if no node allows even one member, or if one obstacle closes all
+    // nodes. Quota may allow each member of a gang on its own, but not the whole gang.
+    let input = present.fork.plan_input();
+    let constraints = PoolConstraints::find(&input, run.pool, quota);
+    let holds_run = constraints.is_some_and(|constraints| constraints.count_allowed(id, &run.demand()) == 0)
+        || (!kinds.is_empty() && kinds.values().all(|(node, _)| !find_obstacles(*node, 1).is_empty()))
+        || obstacles.iter().any(|(_, closed)| *closed == all_nodes);
+
+    let blockers = obstacles.into_iter().map(|(obstacle, closed)| {
+        let nodes = (closed < all_nodes).then_some(closed);
+        build_blocker(state, quota, (id, run), obstacle, nodes, now)
+    });
     QuotaFindings { blockers: blockers.collect(), holds_run }
 }
 
 /// Returns a blocker with `rule` if the amounts of any of `obstacles` are rounded up to whole GPUs. It goes before their
 /// blockers, because lists show only the last.
 fn find_rounding_rule(obstacles: &[QuotaObstacle], rule: &str) -> Option<Blocker> {
-    obstacles
-        .iter()
-        .any(|obstacle| obstacle.is_rounded_up)
-        .then(|| Blocker::LimitRule { rule: rule.to_owned() })
+    let is_rounded_up = obstacles.iter().any(|obstacle| obstacle.is_rounded_up);
+    if is_rounded_up { Some(Blocker::LimitRule { rule: rule.to_owned() }) } else { None }
 }
 
+/// Returns the blocker for an obstacle, with the allowance that would admit the run. `nodes` is the number of nodes that
+/// the obstacle closes, or `None` if it closes all.
 fn build_blocker(
     state: &State,
     quota: &RunQuotas,
@@ -128,10 +157,13 @@ fn build_blocker(
     nodes: Option<u64>,
     now: Now,
 ) -> Blocker {
-    let (current, scale) = (quota.allowance(&key).unwrap_or_default(), key.scope.unit.scale());
+    let current = quota.allowance(&key).unwrap_or_default();
+    let scale = key.scope.unit.scale();
     let is_user = matches!(key.holder, QuotaHolder::User(_));
+
     match cause {
         QuotaCause::Limit(limit) => {
+            // An account within a workspace is raised by letting it borrow more.
             let total = (used + needed).div_ceil(scale);
             let raised = match key.scope.workspace {
                 Some(_) => {
@@ -139,15 +171,19 @@ fn build_blocker(
                 }
                 None => Allowance { nominal: total, ..current },
             };
+
+            // A user without an allowance of their own is bound by the default for each user.
             let is_for_each_user = is_user && current.most().is_none();
             Blocker::RunQuota { key: Box::new(key), is_for_each_user, limit, used, needed, nodes, raised }
         }
         QuotaCause::Budget { budget, resets_in } => {
+            // The raised budget covers what has been spent and this run. A run of unknown duration counts as one hour.
             let account = quota.list_accounts(now).into_iter().find(|account| account.key == key);
             let spent = account.and_then(|account| account.spending).map_or(0, |spending| spending.used);
             let time = if run.expected_time() == Millis::NEVER { HOUR } else { run.expected_time().0 };
             let hours = spent.saturating_add(needed.saturating_mul(time)).div_ceil(HOUR * scale);
             let raised = budget.with_vcpu_hours(hours.max(budget.vcpu_hours + 1));
+
             Blocker::RunBudget {
                 key: Box::new(key),
                 is_for_each_user: is_user && current.budget.is_none(),
@@ -194,6 +230,7 @@ pub(super) fn write_quota_reason(f: &mut fmt::Formatter<'_>, blocker: &Blocker) 
     {
         write!(f, "quota keeps it off {} of its pool: ", count(*nodes, "node"))?;
     }
+
     match blocker {
         Blocker::RunQuota { key, is_for_each_user, limit, used, needed, nodes, .. } => {
             let is_too_large = needed > limit;

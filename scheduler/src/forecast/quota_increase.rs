@@ -19,6 +19,7 @@ pub(super) fn compute_raised_allowances(
     time: Millis,
     now: Now,
 ) -> Option<Vec<Change>> {
+    // Raise the first exhausted allowance on a copy of the quota, until none is left.
     let mut quota = quota.clone();
     let account = pool.account();
     let vcpu = nodes * u64::from(pool.capacity().vcpu);
@@ -29,6 +30,7 @@ pub(super) fn compute_raised_allowances(
         };
         let (key, allowance, raise) = raise_one(&quota, &account, first, vcpu, time, now)?;
         quota.set(&key, Some(allowance), now);
+
         // An allowance that must be raised again appears once, with the higher amount.
         changes.retain(|(known, _)| *known != key);
         changes.push((key.clone(), Change::Quota { key, allowance, raise }));
@@ -36,6 +38,8 @@ pub(super) fn compute_raised_allowances(
     None
 }
 
+/// Returns the allowance that lets `account` use `vcpu` more vCPUs for `time`, as far as the exhausted account is
+/// concerned. Its key is that of a lender if the lender's limit is what has to rise.
 fn raise_one(
     quota: &Quota,
     account: &Account,
@@ -48,39 +52,41 @@ fn raise_one(
     match why {
         Why::Limit { limit, used } => {
             let shortfall = (used + vcpu).saturating_sub(limit).max(1);
-            let (allowance, raise) = match (&key.workspace, current.borrowing_limit.unwrap_or(0) + shortfall)
-            {
-                (None, _) => {
-                    let nominal = current.nominal + shortfall;
-                    (
-                        Allowance { nominal, ..current },
-                        Raise::Limit(nominal + current.borrowing_limit.unwrap_or(0)),
-                    )
-                }
-                (Some(_), borrowed) => {
-                    let raise = if current.nominal == 0 {
-                        Raise::Limit(borrowed)
-                    } else {
-                        Raise::Borrowing(borrowed)
-                    };
-                    (Allowance { borrowing_limit: Some(borrowed), ..current }, raise)
-                }
-            };
-            Some((key, allowance, raise))
+            let borrowing_limit = current.borrowing_limit.unwrap_or(0);
+
+            // A region gets more quota, but a workspace or a team may only borrow more of the region's.
+            if key.workspace.is_none() {
+                let nominal = current.nominal + shortfall;
+                return Some((
+                    key,
+                    Allowance { nominal, ..current },
+                    Raise::Limit(nominal + borrowing_limit),
+                ));
+            }
+
+            let borrowed = borrowing_limit + shortfall;
+            let raise =
+                if current.nominal == 0 { Raise::Limit(borrowed) } else { Raise::Borrowing(borrowed) };
+            Some((key, Allowance { borrowing_limit: Some(borrowed), ..current }, raise))
         }
         Why::Lent { all, used } => {
             let shortfall = (used + vcpu).saturating_sub(all).max(1);
-            raise_lending(quota, account, &key, shortfall).or_else(|| {
-                let region = quota.allowance(&key)?;
-                let nominal = region.nominal + shortfall;
-                Some((key, Allowance { nominal, ..region }, Raise::Limit(nominal)))
-            })
+            if let Some(lending) = raise_lending(quota, account, &key, shortfall) {
+                return Some(lending);
+            }
+
+            // No other account can lend more, so the region needs more quota.
+            let region = quota.allowance(&key)?;
+            let nominal = region.nominal + shortfall;
+            Some((key, Allowance { nominal, ..region }, Raise::Limit(nominal)))
         }
         Why::Budget { budget, .. } => {
-            let used = quota.spending(&key, now)?.used / HOUR;
-            // If the duration is unknown, assume one hour.
+            // Add the hours of the new nodes to those that are spent. If the duration is unknown, assume one hour.
+            let used_hours = quota.spending(&key, now)?.used / HOUR;
             let time = if time == Millis::NEVER { HOUR } else { time.0 };
-            let vcpu_hours = used.max(budget.vcpu_hours) + vcpu.saturating_mul(time).div_ceil(HOUR).max(1);
+            let needed_hours = vcpu.saturating_mul(time).div_ceil(HOUR).max(1);
+            let vcpu_hours = used_hours.max(budget.vcpu_hours) + needed_hours;
+
             let budget = Some(budget.with_vcpu_hours(vcpu_hours));
             Some((key, Allowance { budget, ..current }, Raise::Budget(vcpu_hours)))
         }
@@ -96,18 +102,21 @@ fn raise_lending(
     shortfall: u64,
 ) -> Option<(QuotaKey, Allowance, Raise)> {
     let own = account.keys();
-    let same =
+    let is_in_tree =
         |key: &QuotaKey| (&key.region, &key.family, key.tier) == (&tree.region, &tree.family, tree.tier);
-    let others = quota.keys().filter(|key| key.workspace.is_some() && same(key) && !own.contains(key));
+    let others = quota.keys().filter(|key| key.workspace.is_some() && is_in_tree(key) && !own.contains(key));
     let is_visible =
         |key: &QuotaKey| key.team.is_none() || own.iter().any(|own| own.workspace == key.workspace);
-    let keeps = others.filter(is_visible).filter_map(|key| {
+
+    // An account withholds the part of its quota that it neither lends nor uses.
+    let withholding = others.filter(is_visible).filter_map(|key| {
         let allowance = quota.allowance(&key)?;
         let lends = allowance.lending_limit.filter(|lends| *lends < allowance.nominal)?;
         let spare = allowance.nominal.saturating_sub(lends.max(quota.usage(&key).total()));
         (spare > 0).then_some((spare, key, allowance, lends))
     });
-    let (spare, key, allowance, lends) = keeps.max_by_key(|(spare, ..)| *spare)?;
+    let (spare, key, allowance, lends) = withholding.max_by_key(|(spare, ..)| *spare)?;
+
     let lends = lends + shortfall.min(spare);
     Some((key, Allowance { lending_limit: Some(lends), ..allowance }, Raise::Lending(lends)))
 }

@@ -48,6 +48,7 @@ impl RunTimeDistribution {
             let Some(node) = state.node(attempt.node) else { continue };
             running.entry(node.pool).or_default().push(now.since(attempt.placed));
         }
+
         // Recorded durations were rounded up by at most an eighth, so use roughly the middle of each bucket.
         let middle = |(span, count): (Millis, u32)| (Millis(span.0 - span.0 / 24), count);
         let found = state.pools().filter_map(|(id, pool)| {
@@ -69,20 +70,27 @@ impl RunTimeDistribution {
     ) -> Option<RunTimeDistribution> {
         let (longest, _) = *ended.last()?;
         running.sort_unstable();
-        let mut left: u64 = ended.iter().map(|(_, count)| u64::from(*count)).sum();
-        let mut chance = ALL;
+
+        // Go through the durations in ascending order. `survival` is the probability that a run lasts at least `span`.
+        let mut ended_later: u64 = ended.iter().map(|(_, count)| u64::from(*count)).sum();
+        let mut survival = ALL;
         let mut ends = Vec::with_capacity(ended.len());
         for (span, count) in ended {
-            let still = running.len() - running.partition_point(|ran| *ran < span);
-            let at_risk = u128::from(left) * u128::from(ever) + still as u128 * u128::from(seen);
-            let part = u128::from(chance) * u128::from(count) * u128::from(ever) / at_risk.max(1);
-            let part = u64::try_from(part).unwrap_or(u64::MAX).min(chance);
-            ends.push((span, part));
-            chance -= part;
-            left -= u64::from(count);
+            // Of the runs that have lasted this long, `count` ended here. All counts are multiplied by `ever` to stay integers.
+            let still_running = running.len() - running.partition_point(|ran| *ran < span);
+            let at_risk =
+                u128::from(ended_later) * u128::from(ever) + still_running as u128 * u128::from(seen);
+            let chance = u128::from(survival) * u128::from(count) * u128::from(ever) / at_risk.max(1);
+            let chance = u64::try_from(chance).unwrap_or(u64::MAX).min(survival);
+
+            ends.push((span, chance));
+            survival -= chance;
+            ended_later -= u64::from(count);
         }
+
+        // The remaining probability is that of a run which outlasts all that have ended.
         let min = running.last().map_or(longest, |ran| longest.max(*ran));
-        Some(RunTimeDistribution { ends, beyond: (min, chance), ended: ever })
+        Some(RunTimeDistribution { ends, beyond: (min, survival), ended: ever })
     }
 
     /// Returns the reason why the distribution cannot predict a run that has already run for `ran`, or `None` if it
@@ -91,8 +99,10 @@ impl RunTimeDistribution {
         let longest = self.ends.last().map_or(Millis(0), |(span, _)| *span);
         if ran > longest {
             Some(UnknownDuration::LongerThanAll)
+        } else if self.ended < ENOUGH {
+            Some(UnknownDuration::NotStated)
         } else {
-            (self.ended < ENOUGH).then_some(UnknownDuration::NotStated)
+            None
         }
     }
 
@@ -102,6 +112,8 @@ impl RunTimeDistribution {
         let longer = &self.ends[self.ends.partition_point(|(span, _)| *span <= ran)..];
         let (min, beyond) = self.beyond;
         let all = longer.iter().map(|(_, chance)| chance).sum::<u64>() + beyond;
+
+        // Draw a point among the probabilities, and find the duration to which it belongs.
         let mut at = draw(all.max(1));
         for (span, chance) in longer {
             match at.checked_sub(*chance) {
@@ -109,6 +121,7 @@ impl RunTimeDistribution {
                 None => return *span,
             }
         }
+
         if ran < min {
             min
         } else {

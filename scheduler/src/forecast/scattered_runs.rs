@@ -20,40 +20,62 @@ pub(super) fn find_scattered_runs(state: &State, id: RunId, found: &[Blocker]) -
     if found.iter().any(makes_room) {
         return None;
     }
+
     let run = state.run(id)?;
-    let (pool, ledger, members) = (state.pool(run.pool)?, state.copy_quota_with_devices(), run.members());
+    let pool = state.pool(run.pool)?;
+    let members = run.members();
+    let ledger = state.copy_quota_with_devices();
     let subject = state.find_subject(id, pool);
-    let (mut total, mut needed, mut places) = (0, u64::MAX, 0);
+
+    // Survey the nodes on which the guarantee applies, as if all teams without a guarantee had left them. Amounts are in
+    // thousandths of a GPU.
+    let mut total_gpus = 0;
+    let mut needed_gpus = u64::MAX;
+    let mut fitting_members = 0;
     let mut guaranteed_use: BTreeMap<&str, u64> = BTreeMap::new();
     for node in list_suitable_nodes(state, id, run, pool) {
         let holding = state.find_holding(id, pool, run.need, members, Some(node));
         if ledger.count_guaranteed(&subject, holding) == 0 {
             continue;
         }
-        let meter = ledger
-            .find_owning_meter(&pool.settings, &holding)
-            .filter(|meter| meter.scope().unit.is_gpus())?;
-        let mut left = u64::from(state.node(node)?.capacity(pool).gpu_milli);
-        total += left;
+        let meter = ledger.find_owning_meter(&pool.settings, &holding)?;
+        if !meter.scope().unit.is_gpus() {
+            return None;
+        }
+
+        // The runs of teams with a guarantee stay on the node. What they use counts only up to that guarantee.
+        let node_gpus = u64::from(state.node(node)?.capacity(pool).gpu_milli);
+        let mut gpus_left = node_gpus;
         for (_, attempt) in state.attempts_on(node) {
-            let (team, held) = (state.charged_team(attempt.slot.run), u64::from(attempt.resources.gpu_milli));
-            if let nominal @ 1.. = meter.nominal(team) {
-                left = left.saturating_sub(held);
+            let team = state.charged_team(attempt.slot.run);
+            let guarantee = meter.nominal(team);
+            if guarantee > 0 {
+                let held = u64::from(attempt.resources.gpu_milli);
+                gpus_left = gpus_left.saturating_sub(held);
                 let used = guaranteed_use.entry(team).or_default();
-                *used = nominal.min(*used + held);
+                *used = guarantee.min(*used + held);
             }
         }
-        let each = u64::from(holding.resources.gpu_milli);
-        places += left.checked_div(each)?;
-        needed = needed.min(each * u64::from(members));
+
+        // A member that takes a whole node has another size on each node, so the smallest total counts.
+        let gpus_per_member = u64::from(holding.resources.gpu_milli);
+        total_gpus += node_gpus;
+        fitting_members += gpus_left.checked_div(gpus_per_member)?;
+        needed_gpus = needed_gpus.min(gpus_per_member * u64::from(members));
     }
-    let used: u64 = guaranteed_use.values().sum();
-    (used > 0 && places < u64::from(members) && total.saturating_sub(used) >= needed).then(|| {
-        Blocker::Scattered {
-            pool: pool.settings.name.clone(),
-            team: subject.team.to_owned(),
-            defragments: state.pool_options.get(&run.pool).is_some_and(|options| options.defragments),
-        }
+
+    // The guaranteed runs are scattered if they leave enough GPUs in all, but too few together on the nodes.
+    let guaranteed_gpus: u64 = guaranteed_use.values().sum();
+    let is_enough_in_all = total_gpus.saturating_sub(guaranteed_gpus) >= needed_gpus;
+    let fits = fitting_members >= u64::from(members);
+    if guaranteed_gpus == 0 || fits || !is_enough_in_all {
+        return None;
+    }
+
+    Some(Blocker::Scattered {
+        pool: pool.settings.name.clone(),
+        team: subject.team.to_owned(),
+        defragments: state.pool_options.get(&run.pool).is_some_and(|options| options.defragments),
     })
 }
 

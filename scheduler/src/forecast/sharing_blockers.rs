@@ -15,6 +15,7 @@ use crate::index::{Queue, Rank};
 use crate::plan::{PoolConstraints, PoolShares, ProspectiveStop, StopOutlook, list_prospective_stops};
 use crate::resources::Need;
 use crate::sorting::CompactSort;
+use crate::state::State;
 use crate::state::pools::Pool;
 use crate::state::runs::Run;
 use std::collections::{BTreeMap, BTreeSet};
@@ -29,13 +30,24 @@ pub(super) fn find_order_blockers(
     (id, run): (RunId, &Run),
     pool: &Pool,
     position: QueuePosition,
-) -> impl Iterator<Item = Blocker> + use<> {
+) -> Vec<Blocker> {
     let state = present.state();
-    let owner = position.first_owner.and_then(|first| {
-        let (run, team) = (state.run(first)?.name.to_string(), state.charged_team(first).to_owned());
-        Some(Blocker::OwnerFirst { pool: pool.settings.name.clone(), team, run })
-    });
-    owner.into_iter().chain(position.by_person.then(|| compare_people(present, id, run, pool)))
+    let mut blockers = Vec::new();
+
+    if let Some(first) = position.first_owner
+        && let Some(owner) = state.run(first)
+    {
+        let team = state.charged_team(first).to_owned();
+        blockers.push(Blocker::OwnerFirst {
+            pool: pool.settings.name.clone(),
+            team,
+            run: owner.name.to_string(),
+        });
+    }
+    if position.by_person {
+        blockers.push(compare_people(present, id, run, pool));
+    }
+    blockers
 }
 
 /// Returns a blocker if the planner keeps quota that the run would take for an earlier run.
@@ -45,16 +57,24 @@ pub(super) fn find_own_run_first(
     run: &Run,
     pool: &Pool,
 ) -> Option<Blocker> {
-    let input =
-        Some(present.fork.plan_input()).filter(|input| input.state.run_quota().covers(&pool.settings))?;
+    let input = present.fork.plan_input();
+    let state = input.state;
+    if !state.run_quota().covers(&pool.settings) {
+        return None;
+    }
+
+    // Plan the pool again to learn which of the earlier runs have been promised quota.
     let crate::plan::Plan { promised, kept, .. } =
         crate::plan::plan(&input, &mut present.index, &BTreeSet::from([run.pool]));
-    let (state, shares) = (input.state, PoolShares::new(&input, pool));
-    let is_own = |first: RunId| principal::user_of(state.owner(first)) == principal::user_of(state.owner(id));
+    let shares = PoolShares::new(&input, pool);
     let mut ahead = promised.into_iter().filter(|first| shares.is_ahead(*first, id));
+
+    let is_own = |first: RunId| principal::user_of(state.owner(first)) == principal::user_of(state.owner(id));
     if let Some(first) = ahead.clone().find(|first| is_own(*first)) {
         return Some(Blocker::OwnRunFirst { run: state.run(first)?.name.to_string() });
     }
+
+    // Another user's run is named only if it has a reservation.
     let first = ahead.find(|first| kept.iter().any(|kept| kept.run == *first))?;
     let name = &state.run(first)?.name;
     Some(Blocker::LimitRule {
@@ -71,8 +91,12 @@ pub(super) fn find_overrun_rule(run: &Run) -> Option<Blocker> {
     Some(Blocker::LimitRule { rule })
 }
 
+/// Returns a `Blocker::PersonalShare` with the shares of the people in the run's team who are waiting.
 fn compare_people(present: &IndexedFork, id: RunId, run: &Run, pool: &Pool) -> Blocker {
-    let (team, own) = (run.team(), principal::user_of(present.state().owner(id)));
+    let team = run.team();
+    let own = principal::user_of(present.state().owner(id));
+
+    // Each person competes with their first waiting run.
     let mut first_runs: BTreeMap<&str, Rank> = BTreeMap::new();
     let lanes = present.index.queue(run.pool).into_iter().flat_map(Queue::lanes);
     for lane in lanes.filter(|lane| lane.team() == team) {
@@ -80,17 +104,21 @@ fn compare_people(present: &IndexedFork, id: RunId, run: &Run, pool: &Pool) -> B
             first_runs.entry(lane.user()).and_modify(|first| *first = rank.min(*first)).or_insert(rank);
         }
     }
+
     let people: Vec<(&str, RunId)> = first_runs.iter().map(|(user, rank)| (*user, rank.run())).collect();
     let input = present.fork.plan_input();
     let shares = PoolShares::new(&input, pool).list_personal_shares(team, &people);
     let mut shares: Vec<_> = shares.into_iter().zip(first_runs.keys()).collect();
     shares.compact_sort_by_key(|(share, _)| *share);
-    let all = shares.iter().map(|(share, _)| share.over / share.under.max(1)).sum::<u128>().max(1);
+
+    // Name the lowest shares and that of the run's user, as rounded percentages of the sum of all.
+    let total = shares.iter().map(|(share, _)| share.over / share.under.max(1)).sum::<u128>().max(1);
     let named = shares.into_iter().enumerate().filter(|(at, (_, user))| *at < NAMED || **user == own);
     let shares = named.map(|(_, (share, user))| PersonShare {
         user: (*user).to_owned(),
-        percent: ((share.over / share.under.max(1) * 100 + all / 2) / all) as u32,
+        percent: ((share.over / share.under.max(1) * 100 + total / 2) / total) as u32,
     });
+
     let pool = pool.settings.name.clone();
     Blocker::PersonalShare { pool, team: team.to_owned(), user: own.to_owned(), shares: shares.collect() }
 }
@@ -98,21 +126,35 @@ fn compare_people(present: &IndexedFork, id: RunId, run: &Run, pool: &Pool) -> B
 /// Returns a `Blocker::KeptForGpus` or a rule if `run` would fit, except for the CPUs and memory that the pool
 /// reserves for its GPUs.
 pub(super) fn find_gpu_reserve(present: &IndexedFork, id: RunId, run: &Run, pool: &Pool) -> Option<Blocker> {
-    let (state, input) = (present.state(), present.fork.plan_input());
+    let state = present.state();
+    let input = present.fork.plan_input();
     let Need::Part(need) = run.need else { return None };
     let share = state.find_run_rules(run.pool, None).find_share_of_gpu()?;
     let constraints = PoolConstraints::find(&input, run.pool, state.run_quota())?;
     let spare = constraints.find_spare(run.need)?;
-    let (mut allowed, mut restricted) = (0, Vec::new());
+
+    // Count the elements that fit despite the reserve, and note what it leaves on the nodes where it is in the way.
+    let mut allowed = 0;
+    let mut restricted = Vec::new();
     let hosts = present.index.pool_nodes(run.pool)?.hosts(&run.need);
     for (node, fitting) in hosts.into_iter().filter(|(node, _)| state.fulfils(*node, id)) {
-        let left = spare.get(&node).filter(|left| left.count_fits(&need) < fitting);
-        allowed += u64::from(left.map_or(fitting, |left| left.count_fits(&need)));
-        restricted.extend(left.map(|left| left.find_left()));
+        if let Some(left) = spare.get(&node)
+            && left.count_fits(&need) < fitting
+        {
+            allowed += u64::from(left.count_fits(&need));
+            restricted.push(left.find_left());
+        } else {
+            allowed += u64::from(fitting);
+        }
     }
-    let best = restricted.iter().max().filter(|_| allowed < u64::from(run.members()))?;
+    if allowed >= u64::from(run.members()) {
+        return None;
+    }
+    let best = restricted.iter().max()?;
+
     if need.gpu_milli > 0 {
-        let (pool, share) = (&pool.settings.name, amount(&share));
+        let pool = &pool.settings.name;
+        let share = amount(&share);
         let rule = format!(
             "it asks for more than its fraction of the {share} that pool {pool} keeps for each GPU, and what is free is kept for other GPUs"
         );
@@ -130,56 +172,69 @@ pub(super) fn find_gpu_reserve(present: &IndexedFork, id: RunId, run: &Run, pool
 /// Returns blockers that name the runs which will give way to `run`, and those that it could preempt if they were not
 /// protected. This is for a run that does not fit in a pool that cannot grow.
 pub(super) fn find_stop_blockers(present: &IndexedFork, id: RunId, run: &Run, pool: &Pool) -> Vec<Blocker> {
-    let (state, input) = (present.state(), present.fork.plan_input());
+    let state = present.state();
+    let input = present.fork.plan_input();
     let constraints = PoolConstraints::find(&input, run.pool, &copy_ledger(present, id));
     let capacity = UsableCapacity::new(&input, &present.index, (id, run), pool);
-    let (scenario, pool) = (capacity.to_scenario(constraints.as_ref()), || pool.settings.name.clone());
-    let name_runs = |stops: &[&ProspectiveStop]| {
-        let runs = BTreeSet::from_iter(stops.iter().map(|stop| stop.run));
-        let names = runs.iter().take(NAMED).filter_map(|run| Some(state.run(*run)?.name.to_string()));
-        (Vec::from_iter(names), runs.len().saturating_sub(NAMED) as u64)
-    };
+    let scenario = capacity.to_scenario(constraints.as_ref());
+
+    // If no stops can make room, ask again without protections to see whether they are the cause.
     let Some(stops) = list_prospective_stops(&scenario, id, StopOutlook::Later) else {
         let stops = list_prospective_stops(&scenario, id, StopOutlook::Unprotected).unwrap_or_default();
-        let is_protected = |stop: &&ProspectiveStop| state.run(stop.run).is_some_and(Run::is_protected);
-        let mut blockers = Vec::new();
-
-        let (runs, others) = name_runs(&Vec::from_iter(stops.iter().filter(is_protected)));
-        if !runs.is_empty() {
-            blockers.push(Blocker::Protected { pool: pool(), runs, others });
-        }
-        let (runs, others) = name_runs(&Vec::from_iter(stops.iter().filter(|stop| stop.is_exhausted)));
-        if !runs.is_empty() {
-            let runs = format_runs(&runs, others);
-            let rule = format!(
-                "it cannot preempt {runs}, because a run that was stopped ten times no longer gives way for a fair share"
-            );
-            blockers.push(Blocker::LimitRule { rule });
-        }
-        return blockers;
+        return describe_protections(state, pool, &stops);
     };
-    let describe = |rule: StopRule| {
+
+    // Each rule that stops a run gets one blocker, with the time of its first stop.
+    let mut blockers = Vec::new();
+    for rule in [StopRule::Guarantee, StopRule::Shrink, StopRule::Yield, StopRule::Move] {
         let stops = Vec::from_iter(stops.iter().filter(|stop| stop.rule == rule));
-        let left_ms = stops.iter().map(|stop| stop.from).min()?.since(input.now).0;
-        let (pool, (runs, others)) = (pool(), name_runs(&stops));
-        Some(match rule {
+        let Some(first) = stops.iter().map(|stop| stop.from).min() else { continue };
+        let left_ms = first.since(input.now).0;
+        let pool = pool.settings.name.clone();
+        let (runs, others) = name_stopped_runs(state, &stops);
+
+        blockers.push(match rule {
             StopRule::Yield => Blocker::AwaitsYield { pool, runs, others, left_ms },
             StopRule::Move => Blocker::AwaitsMove { pool, runs, others },
             StopRule::Shrink => Blocker::AwaitsShrink { pool, runs, others, left_ms },
             _ => {
+                let team = state.charged_team(id).to_owned();
                 let teams =
                     BTreeSet::from_iter(stops.iter().map(|stop| state.charged_team(stop.run).to_owned()));
-                Blocker::Reclaims {
-                    pool,
-                    team: state.charged_team(id).to_owned(),
-                    borrowers: Vec::from_iter(teams),
-                    left_ms,
-                }
+                Blocker::Reclaims { pool, team, borrowers: Vec::from_iter(teams), left_ms }
             }
-        })
-    };
-    let rules = [StopRule::Guarantee, StopRule::Shrink, StopRule::Yield, StopRule::Move];
-    rules.into_iter().filter_map(describe).collect()
+        });
+    }
+    blockers
+}
+
+/// Returns blockers that name the runs among `stops` which are protected, by their jobs or by the number of their stops.
+fn describe_protections(state: &State, pool: &Pool, stops: &[ProspectiveStop]) -> Vec<Blocker> {
+    let mut blockers = Vec::new();
+
+    let is_protected = |stop: &&ProspectiveStop| state.run(stop.run).is_some_and(Run::is_protected);
+    let (runs, others) = name_stopped_runs(state, &Vec::from_iter(stops.iter().filter(is_protected)));
+    if !runs.is_empty() {
+        blockers.push(Blocker::Protected { pool: pool.settings.name.clone(), runs, others });
+    }
+
+    let (runs, others) =
+        name_stopped_runs(state, &Vec::from_iter(stops.iter().filter(|stop| stop.is_exhausted)));
+    if !runs.is_empty() {
+        let runs = format_runs(&runs, others);
+        let rule = format!(
+            "it cannot preempt {runs}, because a run that was stopped ten times no longer gives way for a fair share"
+        );
+        blockers.push(Blocker::LimitRule { rule });
+    }
+    blockers
+}
+
+/// Returns the names of the first runs that `stops` affect, and the number of the others.
+fn name_stopped_runs(state: &State, stops: &[&ProspectiveStop]) -> (Vec<String>, u64) {
+    let runs = BTreeSet::from_iter(stops.iter().map(|stop| stop.run));
+    let names = runs.iter().take(NAMED).filter_map(|run| Some(state.run(*run)?.name.to_string()));
+    (Vec::from_iter(names), runs.len().saturating_sub(NAMED) as u64)
 }
 
 /// Formats the names in `runs`, followed by the number of `others` that are not named.

@@ -31,6 +31,7 @@ impl ClosestNode {
             let free = to_resources(usable);
             ClosestNode { id: *id, free, missing: find_missing_resources(&free, &usable.gpus, need) }
         });
+
         let millionths = |missing: &MissingResource| {
             u128::from(missing.needed - missing.free) * 1_000_000 / u128::from(missing.needed)
         };
@@ -40,7 +41,11 @@ impl ClosestNode {
     }
 
     pub(super) fn into_blocker(self, state: &State, pool: &str, is_gang: bool) -> Option<Blocker> {
-        (!self.missing.is_empty()).then(|| Blocker::Shortage {
+        if self.missing.is_empty() {
+            return None;
+        }
+
+        Some(Blocker::Shortage {
             pool: pool.to_owned(),
             node: self.id.to_string(),
             machine: state.machines().node(self.id).map(|machine| machine.name.to_string()),
@@ -60,22 +65,27 @@ fn find_missing_resources(free: &Resources, devices: &Gpus, need: &Resources) ->
     let gpus = need.gpus().unwrap_or(GpuNeed::None);
     let without_gpus = free.times(&Resources { gpu_milli: 0, ..*need });
     let fitting = without_gpus.min(count_gpu_fits(devices, gpus));
+
+    // A resource is missing if the elements that fit leave less of it than one more needs.
     let check = |resource, needed: u64, free: u64| {
         let free = free.saturating_sub(needed.saturating_mul(fitting));
         (free < needed).then_some(MissingResource { resource, needed, free })
     };
+
     let missing_gpus = match gpus {
         GpuNeed::None => None,
         GpuNeed::Whole(_) => {
             check(ResourceKind::GpuMilli, gpus.milli().into(), devices.with(Gpus::WHOLE).1.into())
         }
         // A share cannot span two GPUs, so only the largest remainder on a single GPU counts as free.
-        GpuNeed::Share(share) => (count_gpu_fits(devices, gpus) == fitting).then(|| MissingResource {
+        GpuNeed::Share(share) if count_gpu_fits(devices, gpus) == fitting => Some(MissingResource {
             resource: ResourceKind::GpuMilli,
             needed: share.into(),
             free: devices.free().iter().map(|free| free % share).max().unwrap_or(0).into(),
         }),
+        GpuNeed::Share(_) => None,
     };
+
     let missing_vcpu = check(ResourceKind::Vcpu, need.vcpu.into(), free.vcpu.into());
     let missing_memory = check(ResourceKind::MemoryMib, need.memory_mib, free.memory_mib);
     [missing_gpus, missing_vcpu, missing_memory].into_iter().flatten().collect()
@@ -95,16 +105,19 @@ pub(super) fn count_missing_machines(state: &State, id: RunId, run: &Run, pool: 
     let is_usable = |(node_id, node): &(NodeId, &Node)| {
         node.pool == run.pool && node.phase == NodePhase::Ready && state.is_suitable_machine(*node_id, id)
     };
+
+    // Place the members on the machines as if these were empty.
     let mut missing = u64::from(run.members());
-    let max = if state.wants_distinct_nodes(id) { 1 } else { u32::MAX };
+    let max_per_node = if state.wants_distinct_nodes(id) { 1 } else { u32::MAX };
     for (_, node) in state.nodes().filter(is_usable) {
         let size = node.size.as_ref().unwrap_or(pool.capacity());
-        missing = missing.saturating_sub(elements_on(size, &run.need).min(max).into());
+        missing = missing.saturating_sub(elements_on(size, &run.need).min(max_per_node).into());
         if missing == 0 {
             break;
         }
     }
-    missing.div_ceil(elements_per_node(pool.capacity(), &run.need).min(max).into())
+
+    missing.div_ceil(elements_per_node(pool.capacity(), &run.need).min(max_per_node).into())
 }
 
 /// Writes the sentence for a [`Blocker::Shortage`].
@@ -126,6 +139,7 @@ fn format_shortage(node: &str, machine: Option<&str>, is_gang: bool, missing: &[
         [first @ .., last] if !first.is_empty() => format!("{} and {last}", first.join(", ")),
         names => names.concat(),
     };
+
     let (goal, available) = if is_gang { (" to taking one more of them", "left") } else { ("", "free") };
     let format_amounts = |&MissingResource { resource, needed, free }: &MissingResource| {
         let (label, divisor, unit) = match resource {
@@ -138,6 +152,7 @@ fn format_shortage(node: &str, machine: Option<&str>, is_gang: bool, missing: &[
         format!("{label}: {needed}{unit} needed, {free}{unit} {available}")
     };
     let amounts: Vec<String> = missing.iter().map(format_amounts).collect();
+
     let machine = machine.map(|name| format!(" on machine {name}")).unwrap_or_default();
     format!("it lacks {names}: node {node}{machine} comes closest{goal} ({})", amounts.join("; "))
 }
@@ -153,6 +168,7 @@ pub(super) fn list_busiest_runs(state: &State, nodes: impl Iterator<Item = NodeI
     for attempt in attempts {
         *elements.entry(attempt.slot.run).or_default() += 1;
     }
+
     let mut runs: Vec<(Reverse<u64>, RunId)> =
         elements.into_iter().map(|(run, count)| (Reverse(count), run)).collect();
     runs.sort_unstable();

@@ -156,11 +156,11 @@ impl<O: DurationModel> Simulation<O> {
             if let Some(events) = self.step_before(end, false) {
                 return Some(events);
             }
-            let next = self.upcoming.first().map(|(at, _)| *at);
-            // Ignore the planner's wake-ups if there is no end time, or they alone would keep this loop running
-            // forever.
-            let look = self.look_again.filter(|_| end != Millis::NEVER);
-            if !next.into_iter().chain(look).any(|at| at < end) {
+
+            // Ignore the planner's wake-ups if there is no end time, or they alone would keep this loop running forever.
+            let has_event = self.upcoming.first().is_some_and(|(at, _)| *at < end);
+            let has_wake_up = end != Millis::NEVER && self.look_again.is_some_and(|at| at < end);
+            if !has_event && !has_wake_up {
                 return None;
             }
         }
@@ -174,10 +174,12 @@ impl<O: DurationModel> Simulation<O> {
     pub fn ask_at(&mut self, at: Millis, requests: Vec<ClientCommand>) -> Vec<Result<Outcome, Refusal>> {
         self.present.fork.now = self.now().max(at);
         let mut commands = self.due_reports();
+
         // The due reports may include the server's own client commands. Count them, so that their replies are not
         // returned to the caller.
         let internal_requests =
             commands.iter().filter(|command| matches!(command, Command::Client { .. })).count();
+
         commands.extend(requests.into_iter().map(|command| Command::Client { key: None, command }));
         self.apply(commands).replies.into_iter().skip(internal_requests).map(|(_, reply)| reply).collect()
     }
@@ -188,25 +190,35 @@ impl<O: DurationModel> Simulation<O> {
         self.apply(vec![Command::Plan(PlanCommand::Forget { runs })]);
     }
 
+    /// Advances to the next decision or external event before `end`, and returns the resulting events. If `is_bounded`, passes
+    /// that decide nothing count against `MAX_IDLE_WORK`.
     fn step_before(&mut self, end: Millis, is_bounded: bool) -> Option<Vec<Event>> {
         let horizon = self.now().after(HORIZON);
         for _ in 0..MAX_IDLE_PASSES {
             if let Some(events) = self.decide() {
                 return Some(events);
             }
-            let next = self.upcoming.first().map(|(at, _)| *at);
-            if next.is_none() && self.now() > horizon {
-                // Give up. The planner wakes daily for a run that is blocked by quota, but no budget period within the
-                // horizon let the run start.
+
+            // The planner wakes daily for a run that is blocked by quota. Give up if no budget period within the horizon has let
+            // the run start.
+            let next_event = self.upcoming.first().map(|(at, _)| *at);
+            if next_event.is_none() && self.now() > horizon {
                 return None;
             }
-            let next = [next, self.look_again].into_iter().flatten().min().filter(|next| *next < end)?;
-            // Always advance by at least 1 ms, even if the planner requests an immediate wake-up.
+
+            // Jump to the next event or wake-up. Always advance by at least 1 ms, even if the planner requests an immediate wake-up.
+            let next = [next_event, self.look_again].into_iter().flatten().min()?;
+            if next >= end {
+                return None;
+            }
             self.present.fork.now = next.max(self.present.fork.now.after(Millis(1)));
+
             let commands = self.due_reports();
             if !commands.is_empty() {
                 return Some(self.apply(commands).events);
             }
+
+            // Only the planner has woken up. Its next pass compares all bookings with each other.
             if is_bounded {
                 self.idle_work += (self.state().bookings().count() as u64).pow(2).min(MAX_IDLE_WORK / 4);
                 if self.is_exhausted() {
@@ -237,12 +249,14 @@ impl<O: DurationModel> Simulation<O> {
         if !self.present.index.is_dirty() {
             return None;
         }
+
         self.present.fork.wall = self.wall();
         let plan = self.present.plan();
         for pool in plan.unfinished {
             self.present.index.mark_dirty(pool);
         }
         self.look_again = [self.look_again, plan.look_again].into_iter().flatten().min();
+
         if plan.commands.is_empty() {
             return None;
         }
@@ -254,20 +268,26 @@ impl<O: DurationModel> Simulation<O> {
     fn due_reports(&mut self) -> Vec<Command> {
         let until = self.now();
         let mut commands = Vec::new();
-        while let Some((at, upcoming)) = self.upcoming.first().copied().filter(|(at, _)| *at <= until) {
+        while let Some((at, upcoming)) = self.upcoming.first().copied()
+            && at <= until
+        {
             self.upcoming.remove(&(at, upcoming));
+
             if let UpcomingEvent::Evicted(node, notice) = upcoming
                 && notice.0 > 0
             {
                 // The node disappears when its eviction notice expires, whether or not its runs have ended.
                 self.upcoming.insert((at.after(notice), UpcomingEvent::Evicted(node, Millis(0))));
             }
+
+            // The server confirms the progress of an attempt that has yielded before, so that its yields count as no preemptions.
             if let UpcomingEvent::Saved(fence) = upcoming
                 && self.state().attempt(fence).is_some_and(|attempt| attempt.tries.yielded > 0)
             {
-                commands
-                    .push(Command::Client { key: None, command: ClientCommand::ConfirmProgress { fence } });
+                let command = ClientCommand::ConfirmProgress { fence };
+                commands.push(Command::Client { key: None, command });
             }
+
             if let UpcomingEvent::Ready(node) = upcoming {
                 commands.extend(self.state().predict_gpu_report(node).map(Command::Observed));
             }
@@ -276,6 +296,7 @@ impl<O: DurationModel> Simulation<O> {
         commands
     }
 
+    /// Returns the observation with which a driver would report `upcoming`, or `None` if the event no longer applies.
     fn report(&self, upcoming: UpcomingEvent) -> Option<Observation> {
         match upcoming {
             UpcomingEvent::Gone(node) => Some(Observation::NodeGone { node }),
@@ -294,7 +315,10 @@ impl<O: DurationModel> Simulation<O> {
             UpcomingEvent::Failed(node) => Some(Observation::NodeFailed { node, reason: "it broke".into() }),
             UpcomingEvent::Ready(node) => Some(Observation::NodeReady { node, incarnation: 1 }),
             UpcomingEvent::Saved(fence) => {
-                self.state().attempt(fence).filter(|attempt| attempt.stopping.is_none())?;
+                if self.state().attempt(fence)?.stopping.is_some() {
+                    return None;
+                }
+
                 // Make the content ID unique, because the core ignores a checkpoint whose content it already has.
                 let mut content = [0; 32];
                 content[..8].copy_from_slice(&self.now().0.to_le_bytes());
@@ -336,14 +360,19 @@ impl<O: DurationModel> Simulation<O> {
         self.outside.applies(&entry);
         let IndexedFork { fork, index, .. } = &mut self.present;
         let changes = fork.state.apply(fork.state.applied() + 1, &entry);
+
+        // Each member of a gang touches its run, and one refresh from the final state is enough.
         let mut last_run = None;
         for touched in &changes.touched {
-            // Each member of a gang touches its run, and one refresh from the final state is enough.
-            if matches!(touched, IndexUpdate::Run(run) if last_run.replace(*run) == Some(*run)) {
-                continue;
+            if let IndexUpdate::Run(run) = touched {
+                if last_run == Some(*run) {
+                    continue;
+                }
+                last_run = Some(*run);
             }
             index.refresh(*touched, &fork.state);
         }
+
         self.schedule_effects(&changes);
         changes
     }
@@ -353,12 +382,16 @@ impl<O: DurationModel> Simulation<O> {
         for event in &changes.events {
             self.outside.sees(event, self.present.fork.now);
         }
+
+        // The provider creates and deletes the nodes that it is asked to.
         for node in &changes.provision {
             self.schedule_boot(*node);
         }
         let now = self.now();
         let gone = |node: &NodeId| (now.after(self.outside.gone_in(*node)), UpcomingEvent::Gone(*node));
         self.upcoming.extend(changes.release.iter().map(gone));
+
+        // The agents end the attempts that they are asked to stop.
         for (_, message) in &changes.sends {
             if let ToWorker::Stop { fence, .. } = message
                 && let Some(attempt) = self.present.fork.state.attempt(*fence)
@@ -367,6 +400,8 @@ impl<O: DurationModel> Simulation<O> {
                 self.upcoming.insert((now.after(stops_in), UpcomingEvent::Ended(*fence)));
             }
         }
+
+        // Attempts run and save, and ready nodes may be lost.
         for event in &changes.events {
             match event.what {
                 What::Started { fence, .. } => {
@@ -390,12 +425,13 @@ impl<O: DurationModel> Simulation<O> {
         self.upcoming.insert((now.after(after), event));
     }
 
+    /// Schedules the provider's answer to the request for the node `id`: a refusal, or a node that becomes ready.
     fn schedule_boot(&mut self, id: NodeId) {
         let state = &self.present.fork.state;
-        let Some((node, pool)) = state.node(id).and_then(|node| Some((node, state.pool(node.pool)?))) else {
-            return;
-        };
         let now = self.present.fork.now;
+        let Some(node) = state.node(id) else { return };
+        let Some(pool) = state.pool(node.pool) else { return };
+
         if self.outside.is_out_of_stock(state, id, now) {
             self.upcoming.insert((now.after(REFUSAL_TIME), UpcomingEvent::OutOfStock(id)));
             return;
@@ -407,9 +443,12 @@ impl<O: DurationModel> Simulation<O> {
             }
             return;
         };
+
+        // A node that is already overdue becomes ready in a second.
         let due = node.requested.after(takes);
         let ready = if due > now { due } else { now.after(Millis::seconds(1)) };
         self.upcoming.insert((ready, UpcomingEvent::Ready(id)));
+
         if node.domain.is_empty()
             && let Some(domain) = self.outside.domain(state, id, node.pool)
         {
@@ -426,14 +465,19 @@ impl<O: DurationModel> Simulation<O> {
             Some(_) => Some(self.outside.stops_in(state, attempt, now)),
             None => self.outside.ends_in(state, attempt, now),
         };
-        self.upcoming.extend(rest.map(|rest| (now.after(rest), UpcomingEvent::Ended(fence))));
+        if let Some(rest) = rest {
+            self.upcoming.insert((now.after(rest), UpcomingEvent::Ended(fence)));
+        }
     }
 
     fn schedule_save(&mut self, fence: Fence) {
-        let (state, now) = (&self.present.fork.state, self.present.fork.now);
-        let after = state.attempt(fence).and_then(|attempt| self.outside.saves_in(state, attempt, now));
-        self.upcoming
-            .extend(after.map(|after| (now.after(after.max(Millis(1))), UpcomingEvent::Saved(fence))));
+        let state = &self.present.fork.state;
+        let now = self.present.fork.now;
+        if let Some(attempt) = state.attempt(fence)
+            && let Some(after) = self.outside.saves_in(state, attempt, now)
+        {
+            self.upcoming.insert((now.after(after.max(Millis(1))), UpcomingEvent::Saved(fence)));
+        }
     }
 
     /// Schedules the completion of everything that was in progress when the simulation started.
@@ -443,6 +487,7 @@ impl<O: DurationModel> Simulation<O> {
         let limits = &self.present.fork.limits;
         // A silent node has already been unresponsive for one lease, so subtract that time.
         let lost_after = limits.lost_after.since(limits.lease);
+
         for (id, node) in state.nodes() {
             if node.is_coming() {
                 self.schedule_boot(id);
@@ -454,6 +499,8 @@ impl<O: DurationModel> Simulation<O> {
                 self.schedule_loss(id);
             }
         }
+
+        // An attempt on a silent node reports nothing, and ends when its node is lost.
         let is_reachable = |attempt: &Attempt| !self.present.fork.silent.contains(&attempt.node);
         let running = state.attempts().filter(|(_, attempt)| is_reachable(attempt)).map(|(fence, _)| fence);
         let running: Vec<Fence> = running.collect();

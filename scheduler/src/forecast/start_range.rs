@@ -57,30 +57,12 @@ impl StartRange {
 
     /// Formats `estimate` as a sentence that also states what the start depends on.
     pub(super) fn sentence(&self, estimate: &Estimate) -> String {
-        let Some(unknown) = self.unknown else {
-            return if let Some(latest) = self.latest_ms.filter(|_| self.depends_on_grace) {
-                let latest = format_span(latest);
-                format!(
-                    "{estimate}, or in {latest} if the runs that are stopped use their whole grace period"
-                )
-            } else if self.may_be_overtaken {
-                format!("{estimate}, unless other runs go first")
-            } else if self.is_open() && self.depends_on_domains {
-                format!("{estimate}: the provider decides whether its nodes are near each other")
-            } else if estimate.futures > 1
-                && estimate.p90_ms.is_some()
-                && !self.depends_on_domains
-                && !self.follows_stated_time
-            {
-                // The durations were sampled from the pool's history, which may not resemble the current runs.
-                format!("{estimate}, if the runs before it take as long as earlier ones on their pool")
-            } else {
-                estimate.to_string()
-            };
-        };
+        let Some(unknown) = self.unknown else { return self.qualify(estimate) };
+
         let runs: Vec<&str> = self.depends_on.iter().map(String::as_str).collect();
         let is_single = runs.len() == 1;
         let runs = list_runs(&runs);
+
         if let Some(latest) = self.latest_ms {
             let end = if is_single { "ends" } else { "end" };
             return format!(
@@ -88,6 +70,7 @@ impl StartRange {
                 format_span(latest)
             );
         }
+
         let start = match (unknown, estimate.p50_ms) {
             (UnknownDuration::NotStated, Some(median)) if median > self.earliest_ms + 1000 => {
                 format!("it should start in about {}, but it may take much longer", format_span(median))
@@ -98,6 +81,7 @@ impl StartRange {
                 format_span(self.earliest_ms)
             ),
         };
+
         let why = match (unknown, is_single) {
             (UnknownDuration::NotStated, true) => {
                 "which does not say how long it takes (`tidegate.expected_time`)"
@@ -115,6 +99,31 @@ impl StartRange {
         format!("{start}: it waits for {runs}, {why}")
     }
 
+    /// Formats an `estimate` that depends on no run of unknown duration, with the assumption on which it rests.
+    fn qualify(&self, estimate: &Estimate) -> String {
+        if self.depends_on_grace
+            && let Some(latest) = self.latest_ms
+        {
+            let latest = format_span(latest);
+            return format!(
+                "{estimate}, or in {latest} if the runs that are stopped use their whole grace period"
+            );
+        }
+        if self.may_be_overtaken {
+            return format!("{estimate}, unless other runs go first");
+        }
+        if self.is_open() && self.depends_on_domains {
+            return format!("{estimate}: the provider decides whether its nodes are near each other");
+        }
+
+        // The durations were sampled from the pool's history, which may not resemble the current runs.
+        let is_sampled = estimate.futures > 1 && estimate.p90_ms.is_some();
+        if is_sampled && !self.depends_on_domains && !self.follows_stated_time {
+            return format!("{estimate}, if the runs before it take as long as earlier ones on their pool");
+        }
+        estimate.to_string()
+    }
+
     /// Returns `true` if the range has no latest start.
     pub(super) fn is_open(&self) -> bool {
         self.latest_ms.is_none()
@@ -130,6 +139,8 @@ pub(super) fn estimate_range(
 ) -> (Estimate, Option<StartRange>) {
     let mut durations = LikelyDurations::of(present, run);
     let mut estimate = estimate_with(present, run, effort, &mut durations);
+
+    // Search for bounds only if the estimate had to guess, and the run can start at all.
     let is_unknown = !durations.unknown.is_empty() || durations.guessed_domain;
     let could_start = estimate.p50_ms.is_some()
         || matches!(estimate.unsure, Some(UnknownStart::Ends | UnknownStart::Far { .. }));
@@ -139,24 +150,33 @@ pub(super) fn estimate_range(
     if range.as_ref().is_some_and(StartRange::is_open) {
         estimate.p90_ms = None;
     }
+
     let range = range.or_else(|| StartRange::from_estimate(&estimate));
     let follows_stated_time = follows_stated_time(present, run, &estimate);
-    (estimate, range.map(|range| StartRange { follows_stated_time, ..search.allow_for_grace(range) }))
+    let range = range.map(|range| StartRange { follows_stated_time, ..search.allow_for_grace(range) });
+    (estimate, range)
 }
 
 /// Returns `true` if no future starts `run` before an attempt in its pool reaches its stated end, and chance plays no part.
 fn follows_stated_time(present: &IndexedFork, run: RunId, estimate: &Estimate) -> bool {
     let state = present.state();
     let find_pool = |run| state.run(run).map(|run| run.pool);
-    let Some(start) = estimate.p90_ms.filter(|_| estimate.earliest_ms == estimate.p90_ms) else {
+    let Some(start) = estimate.p90_ms else { return false };
+    if estimate.earliest_ms != Some(start) {
         return false;
-    };
+    }
+
     let before_start = present.now()..=present.now().after(Millis(start));
     state.attempts().any(|(_, attempt)| {
         attempt.stopping.is_none()
             && before_start.contains(&attempt.stated_end())
             && find_pool(attempt.slot.run) == find_pool(run)
     })
+}
+
+/// Returns by how much two starts must differ for the difference to be reported, if the later one is in `latest_ms`.
+fn find_tolerance_ms(latest_ms: u64) -> u64 {
+    (latest_ms / 8).max(2000)
 }
 
 /// A search for the bounds of a `StartRange`. It simulates futures that differ only in when runs of unknown duration
@@ -181,29 +201,37 @@ impl RangeSearch<'_> {
     /// Returns the range of the start, or `None` unless the run is known to start and runs of unknown duration affect
     /// when.
     fn range(&self) -> Option<StartRange> {
+        // The latest start is that of the worst future in which the unknown runs never end. It is `None` if any has no start.
         let first = self.follow(UnknownEnds::Never, 1);
         let seeds = if first.is_random { FUTURES } else { 1 };
         let mut latest = first.start;
         let mut causes = first.unknown;
         for seed in 2..=seeds {
             let SimulatedFuture { start, unknown, .. } = self.follow(UnknownEnds::Never, seed);
-            latest = latest.and_then(|latest| Some(latest.max(start?)));
+            latest = latest.zip(start).map(|(latest, start)| latest.max(start));
             causes.extend(unknown);
         }
+
+        // The earliest start is that of the best future in which they end at once.
         let earliest = (1..=seeds).filter_map(|seed| self.follow(UnknownEnds::AtOnce, seed).start).min()?;
-        let sooner = |start: Millis| match latest {
-            Some(latest) => start.after(Millis((latest.0 / 8).max(2000))) < latest,
+
+        // A range is worth stating only if its bounds differ notably. If the durations are sampled, the estimate already gives
+        // one.
+        let is_notably_sooner = |start: Millis| match latest {
+            Some(latest) => start.after(Millis(find_tolerance_ms(latest.0))) < latest,
             None => true,
         };
-        // If the durations are sampled, the estimate already gives a range.
-        if !sooner(earliest) || (first.is_random && latest.is_some()) {
+        if !is_notably_sooner(earliest) || (first.is_random && latest.is_some()) {
             return None;
         }
+
+        // Name the runs on which the start depends.
         let causes = self.order_causes(causes);
         let latest = latest.and_then(|latest| self.allow_for_earlier_runs(latest, &causes));
-        let causes = self.decisive(causes, &sooner);
+        let causes = self.decisive(causes, &is_notably_sooner);
         let state = self.present.state();
         let names = causes.iter().filter_map(|(run, _)| run_name(state, self.run, *run));
+
         Some(StartRange {
             earliest_ms: earliest.0,
             latest_ms: latest.map(|latest| latest.0),
@@ -218,15 +246,22 @@ impl RangeSearch<'_> {
 
     /// Raises the latest start by the time that stopped runs may take to end. Most of them end within a second.
     fn allow_for_grace(&self, range: StartRange) -> StartRange {
-        let Some(latest) = range.latest_ms.filter(|_| self.durations.has_stopped) else { return range };
+        let Some(latest) = range.latest_ms else { return range };
+        if !self.durations.has_stopped {
+            return range;
+        }
+
+        // Compare two futures that differ only in whether stopped runs use their whole grace period.
         let unknown = if range.unknown.is_some() { UnknownEnds::Never } else { UnknownEnds::AsOthers };
         let mut slow = self.durations.clone();
         slow.uses_grace = true;
         let late = RangeSearch { durations: &slow, ..*self }.follow(unknown, 1).start;
-        let delay = late.zip(self.follow(unknown, 1).start).map_or(0, |(late, early)| late.since(early).0);
+        let early = self.follow(unknown, 1).start;
+        let delay = late.zip(early).map_or(0, |(late, early)| late.since(early).0);
+
         StartRange {
             latest_ms: Some(latest + delay),
-            depends_on_grace: delay > (latest / 8).max(2000),
+            depends_on_grace: delay > find_tolerance_ms(latest),
             ..range
         }
     }
@@ -251,9 +286,13 @@ impl RangeSearch<'_> {
         if self.present.position(self.run).ahead == 0 {
             return Some(latest);
         }
-        causes.iter().take(CAUSES.min(self.effort.futures as usize)).try_fold(latest, |latest, (cause, _)| {
-            Some(latest.max(self.follow(UnknownEnds::AtOnceOf(*cause), 1).start?))
-        })
+
+        let mut latest = latest;
+        for (cause, _) in causes.iter().take(CAUSES.min(self.effort.futures as usize)) {
+            let start = self.follow(UnknownEnds::AtOnceOf(*cause), 1).start?;
+            latest = latest.max(start);
+        }
+        Some(latest)
     }
 
     /// Returns the `causes` whose end alone makes the run start sooner. If no single cause is enough, returns the
@@ -265,6 +304,7 @@ impl RangeSearch<'_> {
     ) -> Vec<(RunId, UnknownDuration)> {
         let pool_of = |run| self.present.state().run(run).map(|run| run.pool);
         let own = pool_of(self.run);
+
         let tried = causes.iter().copied().take(CAUSES.min(self.effort.futures as usize));
         let enough = |cause: &(RunId, UnknownDuration)| {
             self.follow(UnknownEnds::AtOnceOf(cause.0), 1).start.is_some_and(sooner)
@@ -273,6 +313,7 @@ impl RangeSearch<'_> {
         if !found.is_empty() {
             return found;
         }
+
         causes.into_iter().filter(|(run, _)| pool_of(*run) == own).take(NAMED).collect()
     }
 
@@ -280,7 +321,8 @@ impl RangeSearch<'_> {
         let durations = self.durations.seeded(seed).assuming(unknown);
         let mut simulation = Simulation::from(self.present.clone(), durations);
         let started = reaches(&mut simulation, self.run, self.effort.steps / 8) == Some(true);
-        let start = started.then(|| simulation.elapsed());
+
+        let start = if started { Some(simulation.elapsed()) } else { None };
         let outside = simulation.outside_mut();
         SimulatedFuture { start, unknown: std::mem::take(&mut outside.unknown), is_random: outside.is_random }
     }

@@ -44,22 +44,27 @@ pub struct StepsForecast {
 /// `needs` lists, for each of the parent's steps, the positions of the steps that it depends on. A step depends only on
 /// earlier ones.
 pub fn holding_run(state: &State, parent: RunId, needs: &[Vec<u32>]) -> Option<RunId> {
-    let mut behind = vec![0_u32; needs.len()];
+    // For each step, find the length of the longest chain of steps that depend on it.
+    let mut chain_lengths = vec![0_u32; needs.len()];
     for (step, needs) in needs.iter().enumerate().rev() {
         for need in needs.iter().map(|need| *need as usize).filter(|need| *need < step) {
-            behind[need] = behind[need].max(behind[step] + 1);
+            chain_lengths[need] = chain_lengths[need].max(chain_lengths[step] + 1);
         }
     }
+
+    // A child that is not queued may itself be a parent, and is then represented by the run that holds it up.
     let is_queued =
         |run| state.run(run).is_some_and(|run| run.has_pool() && run.elements.counts().waiting > 0);
     let open =
         state.trees().children(parent).filter(|run| state.run(*run).is_some_and(|run| run.ended.is_none()));
-    let holding = open.map(|child| {
-        let chain = state.trees().step(child).and_then(|step| behind.get(step.position as usize));
+    let candidates = open.map(|child| {
+        let chain = state.trees().step(child).and_then(|step| chain_lengths.get(step.position as usize));
         let run = if is_queued(child) { child } else { holding_run(state, child, &[]).unwrap_or(child) };
         (is_queued(run), chain.copied(), Reverse(run))
     });
-    holding.max().map(|(.., Reverse(run))| run)
+
+    let (.., Reverse(run)) = candidates.max()?;
+    Some(run)
 }
 
 /// Simulates submitting `parent` now and running its steps. Each step takes its expected time, or ends immediately if
@@ -73,24 +78,24 @@ pub fn dry_run_steps(
     graph: &StepGraph,
     steps: &[(Submit, Option<RunResult>)],
 ) -> Result<StepsForecast, Refusal> {
-    let Outcome::Submitted { run: parent, known } =
-        fork.apply_request(ClientCommand::Submit(Box::new(parent)))?
-    else {
-        return Err(Refusal::Uncertain);
-    };
+    let outcome = fork.apply_request(ClientCommand::Submit(Box::new(parent)))?;
+    let Outcome::Submitted { run: parent, known } = outcome else { return Err(Refusal::Uncertain) };
     let mut forecast = StepsForecast { known, ..StepsForecast::default() };
     if known {
         return Ok(forecast);
     }
+
     let present = IndexedFork::around(fork, parent);
     let durations = LikelyDurations::of(&present, parent);
     let mut simulation = Simulation::from(present, durations);
-    let mut decided = None;
+
+    let mut decided_revision = None;
     let mut used = UsedNodes::default();
     for _ in 0..EFFORT {
+        // Act as the server does for a parent: whenever its children have changed, ask the graph what comes next.
         let revision = simulation.state().steered_revision(parent);
-        if revision.is_some() && decided != revision {
-            decided = revision;
+        if revision.is_some() && decided_revision != revision {
+            decided_revision = revision;
             match graph.next(&simulation.state().child_states(parent, steps.len())) {
                 Some(TreeAction::Submit(positions)) => {
                     for position in positions {
@@ -98,7 +103,7 @@ pub fn dry_run_steps(
                     }
                     // Steps that came with a result have already ended, perhaps without changing the revision, so decide
                     // again.
-                    decided = None;
+                    decided_revision = None;
                 }
                 Some(TreeAction::End(_)) => {
                     forecast.ends = Some(simulation.elapsed());
@@ -108,13 +113,18 @@ pub fn dry_run_steps(
             }
             continue;
         }
+
+        // Otherwise let time pass.
         let Some(events) = simulation.step() else { break };
         for event in &events {
             forecast.see(&simulation, parent, &event.what);
         }
         used.update(simulation.state(), parent, simulation.elapsed());
     }
+
     forecast.prices = used.prices(simulation.state(), forecast.ends.is_some());
+
+    // If the steps did not end, explain the run that holds them up.
     if forecast.ends.is_none() {
         let waiting = holding_run(simulation.state(), parent, &graph.needs);
         forecast.waiting = waiting.and_then(|run| position(simulation.state(), parent, run));
@@ -124,8 +134,10 @@ pub fn dry_run_steps(
     Ok(forecast)
 }
 
+/// Returns the position of `run` among the steps of `parent`, or `None` if it is not one of them.
 fn position(state: &State, parent: RunId, run: RunId) -> Option<u32> {
-    state.trees().step(run).filter(|_| state.trees().parent(run) == Some(parent)).map(|step| step.position)
+    let step = state.trees().step(run)?;
+    (state.trees().parent(run) == Some(parent)).then_some(step.position)
 }
 
 fn pool_of(state: &State, run: RunId) -> Option<String> {
@@ -157,6 +169,7 @@ impl StepsForecast {
         {
             *start = (pool_of(state, slot.run).unwrap_or_default(), Some(simulation.elapsed()));
         }
+
         if let What::Preempted { slot, by, .. } = what
             && position(state, parent, *by).is_some()
         {
@@ -181,11 +194,14 @@ struct PoolUse {
 
 impl UsedNodes {
     fn update(&mut self, state: &State, parent: RunId, now: Millis) {
+        // Charge the time since the last update to the nodes that were in use.
         let passed = now.since(std::mem::replace(&mut self.since, now));
         for pool in self.pools.values_mut() {
             pool.node_ms = pool.node_ms.saturating_add(passed.0.saturating_mul(pool.now.into()));
             pool.now = 0;
         }
+
+        // Count the nodes that are in use from now on.
         let placed = state.trees().children(parent).filter_map(|run| state.run(run));
         let fences = placed.flat_map(|run| run.elements.placed().map(|(_, fence)| fence));
         let nodes: BTreeSet<NodeId> = fences.filter_map(|fence| Some(state.attempt(fence)?.node)).collect();
@@ -199,15 +215,18 @@ impl UsedNodes {
     fn prices(&self, state: &State, has_ended: bool) -> BTreeMap<String, Price> {
         let price = |(pool, used): (&PoolId, &PoolUse)| {
             let settings = &state.pool(*pool)?.settings;
-            let hour = Some(settings.size.hourly_price_micros).filter(|hour| *hour > 0);
+            let hourly_micros = settings.size.hourly_price_micros;
+            let has_price = hourly_micros > 0;
             let price = Price {
                 size: settings.size.name.clone(),
                 tier: settings.tier,
                 nodes: used.peak,
-                hour_micros: hour.map(|hour| hour.saturating_mul(used.peak.into())),
-                whole_micros: hour
-                    .filter(|_| has_ended)
-                    .map(|_| settings.size.cost_micros(1, Millis(used.node_ms))),
+                hour_micros: has_price.then_some(hourly_micros.saturating_mul(used.peak.into())),
+                whole_micros: if has_price && has_ended {
+                    Some(settings.size.cost_micros(1, Millis(used.node_ms)))
+                } else {
+                    None
+                },
             };
             Some((settings.name.clone(), price))
         };

@@ -80,20 +80,23 @@ impl<'a> SuggestionSearch<'a> {
         if self.start_after(&[]).is_some() {
             return Vec::new();
         }
+
+        // These changes leave the run in the queue.
         let mut found = Vec::new();
         found.extend(self.suggest_resuming_nodes());
         found.extend(self.suggest_resuming_gpus(reasons));
         found.extend(self.suggest_expected_time(reasons));
         found.extend(self.suggest_raising_limits());
-        let counts = self.run.elements.counts();
-        let behind = (self.id, RunId(0))..=(self.id, RunId(u64::MAX));
-        let is_awaited = self.present.state().dependents.range(behind).next().is_some();
-        if self.submitted && (counts.waiting < self.run.elements.count() || is_awaited) {
-            // Suggest nothing that needs a resubmission, which would stop the running elements, repeat the finished
-            // ones, and cancel dependent runs.
+
+        // A resubmission would stop the running elements, repeat the finished ones, and cancel dependent runs.
+        let has_begun = self.run.elements.counts().waiting < self.run.elements.count();
+        let dependents = (self.id, RunId(0))..=(self.id, RunId(u64::MAX));
+        let is_awaited = self.present.state().dependents.range(dependents).next().is_some();
+        if self.submitted && (has_begun || is_awaited) {
             found.extend(self.suggest_higher_priority());
             return found;
         }
+
         if reasons.iter().any(|reason| matches!(reason, Blocker::Booked { may_cross: false, .. })) {
             found.extend(self.try_one(Change::CrossBookings));
         }
@@ -113,9 +116,13 @@ impl<'a> SuggestionSearch<'a> {
     fn start_after(&mut self, changes: &[Change]) -> Option<Millis> {
         self.tries = self.tries.checked_sub(1)?;
         let state = self.present.state();
-        let boot = |(_, pool)| self.present.fork.boots.of(state, pool);
-        let boot = state.pools().map(boot).max().unwrap_or_default();
+
+        // "Soon" leaves time for two boots of the slowest pool, and half a minute more.
+        let boot_times = state.pools().map(|(_, pool)| self.present.fork.boots.of(state, pool));
+        let boot = boot_times.max().unwrap_or_default();
         let within = boot.after(boot).after(Millis::seconds(30));
+
+        // Apply the changes. A resubmission gives the run a new id.
         let mut simulation = Simulation::from(self.present.clone(), NothingEnds::of(self.present, self.id));
         let mut run = self.id;
         for request in changes.iter().flat_map(|change| change.requests(state, self.id)) {
@@ -123,6 +130,7 @@ impl<'a> SuggestionSearch<'a> {
                 run = other;
             }
         }
+
         for _ in 0..STEPS {
             let events = simulation.step()?;
             if simulation.elapsed() > within {
@@ -138,18 +146,21 @@ impl<'a> SuggestionSearch<'a> {
     fn suggestion(&self, changes: Vec<Change>, starts_in: Millis) -> Suggestion {
         let state = self.present.state();
         let text: Vec<String> = changes.iter().map(ToString::to_string).collect();
+
         let commands = changes.iter().flat_map(|change| change.commands(state, self.run, self.submitted));
         let mut commands: Vec<String> = commands.collect();
         let changes_run = changes.iter().any(Change::is_of_run);
         if !self.submitted && !changes_run {
             commands.push(SUBMIT.to_owned());
         }
+
         // Adding nodes or quota costs other runs nothing.
         let cost = if changes_run {
             cost_to_others(self.present, self.id, &changes)
         } else {
             CostToOthers::default()
         };
+
         let text = text.join(", and ") + &cost.clause();
         let CostToOthers { stops, delays } = cost;
         Suggestion { text, commands, changes, starts_in_ms: starts_in.0, stops, delays }
@@ -181,6 +192,8 @@ impl<'a> SuggestionSearch<'a> {
             _ => None,
         };
         let drained: Vec<(NodeId, u8)> = reasons.iter().filter_map(find_drained).collect();
+
+        // Try each GPU alone, and then more and more of them together.
         let mut choices = drained.chunks(1).chain((2..=drained.len()).map(|count| &drained[..count]));
         choices.find_map(|gpus| self.try_one(Change::ResumeGpus { gpus: gpus.to_vec() }))
     }
@@ -192,25 +205,27 @@ impl<'a> SuggestionSearch<'a> {
             let Blocker::Booked { period, expected_ms: None, .. } = reason else { return None };
             // Leave a margin: the planner rounds times up by at most an eighth, and the user needs a moment to act.
             let ms = period.starts_in_ms / 6 * 5 / MINUTE * MINUTE;
-            (ms > 0).then(|| self.try_one(Change::ExpectedTime { ms }))?
+            if ms > 0 { self.try_one(Change::ExpectedTime { ms }) } else { None }
         })
     }
 
     /// Suggests raising the limits that keep the pool from growing, by as few nodes as possible.
     fn suggest_raising_limits(&mut self) -> Option<Suggestion> {
-        let mut too_few = None;
+        // Double the number of nodes until the run starts. All numbers below `low` are too few.
+        let mut low = 0;
         let mut nodes = 0;
         let mut found = loop {
-            match self.with_nodes(nodes) {
-                Some(found) => break found,
-                None if nodes >= NODES => return None,
-                None => {
-                    too_few = Some(nodes);
-                    nodes = (nodes * 2).max(1);
-                }
+            if let Some(found) = self.with_nodes(nodes) {
+                break found;
             }
+            if nodes >= NODES {
+                return None;
+            }
+            low = nodes + 1;
+            nodes = (nodes * 2).max(1);
         };
-        let mut low = too_few.map_or(0, |few| few + 1);
+
+        // Bisect for the smallest number that is enough.
         while low < nodes {
             let middle = (low + nodes) / 2;
             match self.with_nodes(middle) {
@@ -221,8 +236,9 @@ impl<'a> SuggestionSearch<'a> {
                 None => low = middle + 1,
             }
         }
-        let (mut changes, mut starts_in) = found;
+
         // Drop each change that is not needed to start the run.
+        let (mut changes, mut starts_in) = found;
         for at in (0..changes.len()).rev() {
             let mut fewer = changes.clone();
             fewer.remove(at);
@@ -241,15 +257,18 @@ impl<'a> SuggestionSearch<'a> {
     fn with_nodes(&mut self, nodes: u64) -> Option<(Vec<Change>, Millis)> {
         let state = self.present.state();
         let mut changes = Vec::new();
-        let members = self.run.members();
+
+        // The workspace needs room for the run, and for a gang that goes before it.
         let kept = self.present.find_blocking_gang(self.id, self.run).map_or(0, |(_, members)| members);
-        let needed = members + kept;
-        if let Some(workspace) =
-            state.workspace_of(self.run.workspace).filter(|workspace| workspace.room() < needed)
+        let needed = self.run.members() + kept;
+        if let Some(workspace) = state.workspace_of(self.run.workspace)
+            && workspace.room() < needed
         {
             let max_running = workspace.running + needed;
             changes.push(Change::MaxRunning { workspace: workspace.name.to_string(), max_running });
         }
+
+        // The pool needs room for the nodes. Only one that rents VMs can be given that by a setting.
         let settings = &self.pool.settings;
         let max_instances = u32::try_from(u64::from(self.pool.nodes) + nodes).ok()?;
         if max_instances > settings.max_instances {
@@ -258,17 +277,20 @@ impl<'a> SuggestionSearch<'a> {
             }
             changes.push(Change::MaxInstances { pool: settings.name.clone(), max_instances });
         }
+
+        // The pool's accounts need quota for the nodes.
         if nodes > 0 {
-            let quota = state.quota();
+            let time = self.run.expected_time();
             let now = self.present.moment();
             changes.extend(quota_increase::compute_raised_allowances(
-                quota,
+                state.quota(),
                 self.pool,
                 nodes,
-                self.run.expected_time(),
+                time,
                 now,
             )?);
         }
+
         if changes.is_empty() {
             return None;
         }
@@ -278,22 +300,19 @@ impl<'a> SuggestionSearch<'a> {
 
     /// Suggests the cheapest other pools of the workspace in which the run would start.
     fn suggest_other_pools(&mut self) -> Vec<Suggestion> {
-        let family = &self.pool.settings.size.family;
-        let mut others: Vec<(u64, PoolId, Resubmission)> = usable_pools(self.present.state(), self.run)
-            .map(|(id, pool)| {
-                let size = &pool.settings.size;
-                let low_priority =
-                    (self.pool.settings.tier, pool.settings.tier) == (Tier::Dedicated, Tier::LowPriority);
-                let other = (size.family != *family).then(|| size.family.clone());
-                let instead = Resubmission {
-                    pool: Some(pool.settings.name.clone()),
-                    family: other,
-                    low_priority,
-                    ..Resubmission::default()
-                };
-                (size.hourly_price_micros, id, instead)
-            })
-            .collect();
+        let own = &self.pool.settings;
+        let mut others: Vec<(u64, PoolId, Resubmission)> = Vec::new();
+        for (id, pool) in usable_pools(self.present.state(), self.run) {
+            let size = &pool.settings.size;
+            let instead = Resubmission {
+                pool: Some(pool.settings.name.clone()),
+                family: if size.family == own.size.family { None } else { Some(size.family.clone()) },
+                low_priority: own.tier == Tier::Dedicated && pool.settings.tier == Tier::LowPriority,
+                ..Resubmission::default()
+            };
+            others.push((size.hourly_price_micros, id, instead));
+        }
+
         others.compact_sort_by_key(|(price, id, _)| (*price, *id));
         let tried = others.into_iter().take(4 * POOLS);
         tried.filter_map(|(_, _, instead)| self.try_one(Change::Instead(instead))).take(POOLS).collect()
@@ -301,7 +320,9 @@ impl<'a> SuggestionSearch<'a> {
 
     /// Suggests letting a gang span several domains, if it currently must be in one.
     fn any_domain(&mut self) -> Option<Suggestion> {
-        self.run.gang().filter(|gang| gang.topology == Topology::Required)?;
+        if self.run.gang()?.topology != Topology::Required {
+            return None;
+        }
         self.try_one(Change::Instead(Resubmission { any_domain: true, ..Resubmission::default() }))
     }
 
@@ -332,6 +353,7 @@ impl<'a> SuggestionSearch<'a> {
         let usable =
             free.map(|(free, _)| free).filter(|free| free.vcpu > 0 && free.gpu_milli >= takes.gpu_milli);
         let best = usable.max_by_key(|free| (free.vcpu.min(takes.vcpu), free.memory_mib))?;
+
         let memory_mib = match self.run.need {
             Need::WholeNode => 0,
             Need::Part(_) => takes.memory_mib.min(best.memory_mib),
@@ -346,11 +368,15 @@ impl<'a> SuggestionSearch<'a> {
     /// Suggests the next higher priority that lets the run start, within the limit of its pool.
     fn suggest_higher_priority(&mut self) -> Option<Suggestion> {
         let max = self.present.state().find_max_priority(self.id).unwrap_or(u8::MAX);
-        let allowed = [50, 75].into_iter().map(|priority: u8| priority.min(max));
-        let higher = allowed.filter(|priority| Band::of(*priority) > Band::of(self.run.priority));
-        let mut higher =
-            higher.map(|priority| Resubmission { priority: Some(priority), ..Resubmission::default() });
-        higher.find_map(|instead| self.try_one(Change::Instead(instead)))
+        for priority in [50, 75].map(|priority: u8| priority.min(max)) {
+            if Band::of(priority) > Band::of(self.run.priority) {
+                let instead = Resubmission { priority: Some(priority), ..Resubmission::default() };
+                if let Some(suggestion) = self.try_one(Change::Instead(instead)) {
+                    return Some(suggestion);
+                }
+            }
+        }
+        None
     }
 }
 

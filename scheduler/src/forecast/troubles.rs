@@ -24,35 +24,51 @@ const QUIET: Millis = Millis::seconds(600);
 /// Returns a command that reports the problems that have started or ended since the last report in `state`, or `None`
 /// if there are none.
 pub fn changed_troubles(state: &State, index: &Index, now: Now) -> Option<WebhookCommand> {
+    // Only the pools of workspaces that have a webhook are examined.
     let mut present = BTreeMap::new();
     for (id, pool) in state.pools() {
         let workspace = &pool.settings.workspace;
         if state.webhooks().workspace_keys(workspace).next().is_some() && !pool.deleting {
-            let of_pool = troubles(state, index, now, id, pool).into_iter();
-            present.extend(
-                of_pool.map(|(subject, event)| (TroubleKey { workspace: workspace.clone(), subject }, event)),
-            );
+            for (subject, event) in list_pool_troubles(state, index, now, id, pool) {
+                present.insert(TroubleKey { workspace: workspace.clone(), subject }, event);
+            }
         }
     }
-    let notified = state.webhooks().reported();
+
+    // A problem counts as ended only some time after its report, so that one that flaps is not reported each time.
+    let reported = state.webhooks().reported();
     let ended =
-        notified.iter().filter(|(key, at)| !present.contains_key(*key) && at.after(QUIET) <= now.time);
+        reported.iter().filter(|(key, at)| !present.contains_key(*key) && at.after(QUIET) <= now.time);
     let ended: Vec<TroubleKey> = ended.map(|(key, _)| key.clone()).collect();
-    let started: Vec<_> =
-        present.into_iter().filter(|(key, _)| !notified.contains_key(key)).take(100).collect();
-    (!started.is_empty() || !ended.is_empty()).then_some(WebhookCommand::Troubles { begun: started, ended })
+    let begun: Vec<_> =
+        present.into_iter().filter(|(key, _)| !reported.contains_key(key)).take(100).collect();
+
+    if begun.is_empty() && ended.is_empty() {
+        return None;
+    }
+    Some(WebhookCommand::Troubles { begun, ended })
 }
 
-fn troubles(state: &State, index: &Index, now: Now, id: PoolId, pool: &Pool) -> Vec<(String, WebhookEvent)> {
+/// Lists the present problems of `pool`, each with the subject that identifies it.
+fn list_pool_troubles(
+    state: &State,
+    index: &Index,
+    now: Now,
+    id: PoolId,
+    pool: &Pool,
+) -> Vec<(String, WebhookEvent)> {
     let name = pool.settings.name.as_str();
     let mut found = Vec::new();
+
+    // Ask for at least one node, so that an exhausted budget is reported even while no run waits.
     let shortfall = count_missing_nodes(state, index, id, pool);
     let mut blockers = Vec::new();
     add_growth_limits(state, now, id, pool, shortfall.max(1), &mut blockers);
     for (subject, reason) in blockers.iter().filter_map(describe_reached_budget) {
-        found
-            .push((format!("budget {subject}"), WebhookEvent::new("budget.reached", &[("reason", &reason)])));
+        let event = WebhookEvent::new("budget.reached", &[("reason", &reason)]);
+        found.push((format!("budget {subject}"), event));
     }
+
     // A pool at its `max_instances` is not reported, even if something else also prevents its growth.
     let is_full = pool.nodes >= pool.settings.max_instances.max(1) && !state.has_failed(pool);
     let reasons: Vec<String> = blockers.iter().filter_map(obstacle).collect();
@@ -60,16 +76,19 @@ fn troubles(state: &State, index: &Index, now: Now, id: PoolId, pool: &Pool) -> 
         let event = WebhookEvent::new("pool.cannot_grow", &[("pool", name), ("reason", &reasons.join("; "))]);
         found.push((format!("pool {name}"), event));
     }
+
+    // A cordoned node is a problem if it was set aside or its machine is unhealthy, but not if a client has drained it.
     for (_, node) in index.pool_nodes(id).into_iter().flat_map(PoolNodes::cordoned) {
-        let machine = state.machines().node(node);
-        let reason = match state.node(node).map(|node| &node.phase) {
-            Some(NodePhase::Cordoned { reason, .. }) if state.set_aside_until(node).is_some() => Some(reason),
-            _ => machine
-                .filter(|machine| machine.drained.is_none())
-                .and_then(|machine| machine.problem.as_ref()),
-        };
-        let Some(reason) = reason else { continue };
-        found.push(state.node_trouble(node, name, reason));
+        if let Some(NodePhase::Cordoned { reason, .. }) = state.node(node).map(|node| &node.phase)
+            && state.set_aside_until(node).is_some()
+        {
+            found.push(state.node_trouble(node, name, reason));
+        } else if let Some(machine) = state.machines().node(node)
+            && machine.drained.is_none()
+            && let Some(problem) = &machine.problem
+        {
+            found.push(state.node_trouble(node, name, problem));
+        }
     }
     found
 }
@@ -80,21 +99,28 @@ fn count_missing_nodes(state: &State, index: &Index, id: PoolId, pool: &Pool) ->
     if state.pool_drain(id).is_some() {
         return 0;
     }
-    let nodes = index.pool_nodes(id);
+
     // Ignore booting nodes if boots are failing, because such a pool nearly always has a node booting.
-    let coming = nodes.filter(|_| !state.has_failed(pool)).map_or(0, |nodes| nodes.coming().len());
-    let spare = (coming + nodes.map_or(0, |nodes| nodes.idle().len())) as u64;
+    let spare = match index.pool_nodes(id) {
+        Some(nodes) if state.has_failed(pool) => nodes.idle().len() as u64,
+        Some(nodes) => (nodes.coming().len() + nodes.idle().len()) as u64,
+        None => 0,
+    };
+
+    // Find the most nodes that a waiting run needs at once. Only branches of the queue that hold nothing but gangs are searched.
     let may_start = state.workspace_of(pool.workspace).is_some_and(|workspace| workspace.room() > 0);
     let mut needs = 0;
-    if let Some(queue) = index.queue(id).filter(|_| may_start) {
+    if may_start && let Some(queue) = index.queue(id) {
         queue.search(|_, demands| {
             let min = &demands.bounds.min;
             needs = needs.max(min.members.div_ceil(elements_per_node(pool.capacity(), &min.need)));
             min.members > 1
         });
     }
+
     let for_runs = u64::from(needs).saturating_sub(spare);
-    for_runs.max((pool.nodes < pool.settings.min_instances).into())
+    let for_min_size = u64::from(pool.nodes < pool.settings.min_instances);
+    for_runs.max(for_min_size)
 }
 
 fn describe_reached_budget(blocker: &Blocker) -> Option<(&str, String)> {

@@ -33,7 +33,8 @@ impl<'a> UsableCapacity<'a> {
         pool: &'a Pool,
     ) -> UsableCapacity<'a> {
         let timeline = PoolTimeline::new(bookings::list_planned(input, run.pool));
-        let (view, demand) = (PoolInPass { input, id: run.pool, pool, nodes: index.nodes() }, run.demand());
+        let view = PoolInPass { input, id: run.pool, pool, nodes: index.nodes() };
+        let demand = run.demand();
         UsableCapacity { view, who: Eligibility::new(id, &demand), demand, timeline }
     }
 

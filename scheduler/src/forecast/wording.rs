@@ -22,7 +22,7 @@ fn format_awaited(runs: &[After]) -> String {
     let groups = [DependsOn::Completed, DependsOn::Failed, DependsOn::Ended].map(|on| {
         let names: Vec<&str> =
             runs.iter().filter(|after| after.on == on).map(|after| after.run.as_str()).collect();
-        (!names.is_empty()).then(|| format!("{} {}", list_names(&names), describe_end(on)))
+        if names.is_empty() { None } else { Some(format!("{} {}", list_names(&names), describe_end(on))) }
     });
     groups.into_iter().flatten().collect::<Vec<_>>().join(", and ")
 }
@@ -42,8 +42,11 @@ fn format_milestones(awaited: &[AfterMilestone]) -> String {
             format!("element {element} of run {run} has {}", describe_end(*on))
         }
     });
-    let rest = (awaited.len() > 3).then(|| format!("{} more of its conditions hold", awaited.len() - 3));
-    named.chain(rest).collect::<Vec<_>>().join(", and ")
+    let mut parts = Vec::from_iter(named);
+    if awaited.len() > 3 {
+        parts.push(format!("{} more of its conditions hold", awaited.len() - 3));
+    }
+    parts.join(", and ")
 }
 
 /// Formats up to three run names, or two and the number of others, followed by `has` or `have`.
@@ -72,11 +75,13 @@ pub(super) fn format_free(amount: &Resources, need: &Resources) -> String {
     if *amount == Resources::default() {
         return "nothing".to_owned();
     }
+
     let Resources { vcpu, memory_mib, gpu_milli } = *amount;
     let gpus = match (gpu_milli / 1000, gpu_milli % 1000) {
         (whole, 0) => format!("{whole} GPU"),
         (whole, milli) => format!("{whole}.{milli:03} GPU"),
     };
+
     let parts = [
         (vcpu > 0 || need.vcpu > 0, format!("{vcpu} vCPU")),
         (memory_mib > 0 || need.memory_mib > 0, format!("{memory_mib} MiB")),
@@ -288,6 +293,7 @@ impl Blocker {
                 let with = if labels.is_empty() { "" } else { " with " };
                 let large = if *large_only { " that can hold it" } else { "" };
                 let pool = format!("{pool}{with}{}{large}", labels.join(" and "));
+
                 let there = match ready {
                     1 => {
                         write!(f, "it needs {need}; the only ready node of pool {pool} has {free} free")?;

@@ -62,6 +62,7 @@ pub fn forecast_starts(present: &IndexedFork, runs: &BTreeSet<RunId>, steps: u64
     simulate(present, runs, steps, false).starts_in
 }
 
+/// Simulates several futures, and returns the median starts of `runs` with the attempts of the most typical future.
 fn simulate(
     present: &IndexedFork,
     runs: &BTreeSet<RunId>,
@@ -69,7 +70,8 @@ fn simulate(
     follows_arrays: bool,
 ) -> ExpectedSchedule {
     let durations = LikelyDurations::of(present, runs.first().copied().unwrap_or(RunId(0)));
-    let (mut futures, mut spent) = (Vec::new(), 0);
+    let mut futures = Vec::new();
+    let mut spent = 0;
     for seed in 1..=u64::from(EstimateEffort::for_people(present).futures) {
         let mut simulation = Simulation::from(present.clone(), durations.seeded(seed));
         let (future, taken) = record_future(&mut simulation, runs.clone(), steps, follows_arrays);
@@ -79,6 +81,8 @@ fn simulate(
             break;
         }
     }
+
+    // A future in which a run does not start counts as later than all others.
     let find_median = |run: &RunId| {
         let mut starts: Vec<Millis> =
             futures.iter().filter_map(|future| future.starts_in.get(run).copied()).collect();
@@ -86,6 +90,8 @@ fn simulate(
         Some((*run, *starts.get(futures.len() / 2)?))
     };
     let starts_in: BTreeMap<RunId, Millis> = runs.iter().filter_map(find_median).collect();
+
+    // The typical future is the one whose starts are closest to the medians.
     let measure_distance = |future: &ExpectedSchedule| -> u64 {
         let starts = starts_in.iter();
         starts.map(|(run, median)| future.starts_in.get(run).unwrap_or(&HORIZON).0.abs_diff(median.0)).sum()
@@ -105,24 +111,30 @@ fn record_future(
     for (fence, attempt) in simulation.state().attempts() {
         future.attempts.insert(fence, ScheduledAttempt::new(attempt, simulation.now()));
     }
+
     let mut taken = 0;
     while !waiting.is_empty() && simulation.elapsed() <= HORIZON {
         if taken >= steps {
             future.is_cut_short = true;
             break;
         }
+
         let Some(events) = simulation.step() else { break };
         taken += 1 + events.len() as u64;
-        let (state, now) = (simulation.state(), simulation.now());
+        let state = simulation.state();
+        let now = simulation.now();
+
+        // Record the attempts that start, and the real end of those that end.
         for event in events {
             let ended = match event.what {
                 What::Started { slot, fence, .. } => {
                     future.starts_in.entry(slot.run).or_insert(simulation.elapsed());
-                    let started = state.attempt(fence).map(|attempt| ScheduledAttempt::new(attempt, now));
-                    future.attempts.extend(started.map(|attempt| (fence, attempt)));
-                    if !follows_arrays
-                        || state.run(slot.run).is_none_or(|run| run.elements.counts().waiting == 0)
-                    {
+                    if let Some(attempt) = state.attempt(fence) {
+                        future.attempts.insert(fence, ScheduledAttempt::new(attempt, now));
+                    }
+
+                    let has_more = state.run(slot.run).is_some_and(|run| run.elements.counts().waiting > 0);
+                    if !follows_arrays || !has_more {
                         waiting.remove(&slot.run);
                     }
                     continue;

@@ -14,16 +14,17 @@ pub(super) fn find_device_rule(present: &IndexedFork, id: RunId, found: &[Blocke
     let pool = state.pool(run.pool)?;
     let team = state.charged_team(id);
     let mut meters = state.run_quota().list_meters(&pool.settings);
-    if !meters.any(|meter| meter.scope().unit.is_gpus() && meter.nominal(team) > 0)
-        || found.iter().any(|blocker| matches!(blocker, Blocker::Reclaims { .. }))
-    {
+    let has_guarantee = meters.any(|meter| meter.scope().unit.is_gpus() && meter.nominal(team) > 0);
+    let reclaims = found.iter().any(|blocker| matches!(blocker, Blocker::Reclaims { .. }));
+    if !has_guarantee || reclaims {
         return None;
     }
 
+    // Find the nodes on which the plain sum would be within the guarantee.
     let subject = state.find_subject(id, pool);
     let is_guaranteed = |ledger: &RunQuotas, node: NodeId| {
-        ledger.count_guaranteed(&subject, state.find_holding(id, pool, run.need, run.members(), Some(node)))
-            > 0
+        let holding = state.find_holding(id, pool, run.need, run.members(), Some(node));
+        ledger.count_guaranteed(&subject, holding) > 0
     };
     let mut nodes = list_suitable_nodes(state, id, run, pool);
     nodes.retain(|node| is_guaranteed(state.run_quota(), *node));
@@ -31,6 +32,7 @@ pub(super) fn find_device_rule(present: &IndexedFork, id: RunId, found: &[Blocke
         return None;
     }
 
+    // The first rule: a fraction counts as the whole GPU that it occupies.
     let by_devices = state.copy_quota_with_devices();
     if !nodes.iter().any(|node| is_guaranteed(&by_devices, *node)) {
         let rule = format!(
@@ -39,18 +41,23 @@ pub(super) fn find_device_rule(present: &IndexedFork, id: RunId, found: &[Blocke
         return Some(Blocker::LimitRule { rule });
     }
 
+    // The second rule: a GPU's guarantee covers only its share of the node. That matters where another team has runs.
     let exceeds_share = |node: &NodeId| {
-        state.node(*node).map(|node| node.capacity(pool)).is_some_and(|size| {
-            let each = run.need.on(size);
-            each.gpu_milli > 0 && !is_within_device_share(&each, size)
-        })
+        let Some(node) = state.node(*node) else { return false };
+        let size = node.capacity(pool);
+        let each = run.need.on(size);
+        each.gpu_milli > 0 && !is_within_device_share(&each, size)
     };
     let has_guest = |node: &NodeId| {
         state.attempts_on(*node).any(|(_, attempt)| state.charged_team(attempt.slot.run) != team)
     };
+    if !nodes.iter().all(exceeds_share) || !nodes.iter().any(has_guest) {
+        return None;
+    }
+
     let rule = format!(
         "it asks for more CPUs or memory than its GPUs' share of a node, and the guarantee of team {team} covers only \
          that share"
     );
-    (nodes.iter().all(exceeds_share) && nodes.iter().any(has_guest)).then_some(Blocker::LimitRule { rule })
+    Some(Blocker::LimitRule { rule })
 }

@@ -24,6 +24,7 @@ pub(super) fn find_offer_reasons(
     if pool.offer.is_none() {
         return Vec::new();
     }
+
     present.index.mark_dirty(run.pool);
     let plan = present.plan();
     let OfferObstacles { out_of_stock, at_limit, booting, kept_for, beyond_bound } =
@@ -41,12 +42,11 @@ pub(super) fn find_offer_reasons(
         reasons.push(Blocker::KeptRental { run: earlier.name.to_string() });
     }
     if let Some(dear) = beyond_bound {
-        let (size, boot_ms) = (dear.size.name, dear.boot_time.0);
         reasons.push(Blocker::PriceBound {
-            size,
+            size: dear.size.name,
             hourly_micros: dear.part,
             bound_micros: dear.bound,
-            boot_ms,
+            boot_ms: dear.boot_time.0,
         });
     }
     reasons

@@ -21,6 +21,7 @@ pub(super) fn list_unavailable_nodes(present: &IndexedFork, pool: PoolId) -> Una
     let Some(nodes) = present.index.pool_nodes(pool) else { return UnavailableNodes::default() };
     let silent =
         nodes.free().map(|(_, node)| node).filter(|node| present.fork.silent.contains(node)).collect();
+
     let unfit = list_unfit_machines(present.state(), nodes);
     let is_drained = |id: &NodeId| !unfit.iter().any(|(unfit, _, _)| unfit == id);
     let drained = nodes.cordoned().map(|(_, id)| id).filter(is_drained).collect();
@@ -69,16 +70,24 @@ pub(super) fn add_unavailable_nodes(
 /// Returns the nodes whose machines are disconnected or fail a health check, each with the machine's name and the
 /// problem.
 fn list_unfit_machines<'a>(state: &'a State, nodes: &PoolNodes) -> Vec<(NodeId, &'a str, &'a str)> {
-    let all = nodes.unusable().chain(nodes.cordoned().map(|(_, id)| id));
-    let unfit = all.filter_map(|id| {
+    let mut unfit = Vec::new();
+    for id in nodes.unusable().chain(nodes.cordoned().map(|(_, id)| id)) {
         let Some(machine) = state.machines().node(id) else {
-            return Some((id, "localhost", state.cordoning_problem(id)?));
+            if let Some(problem) = state.cordoning_problem(id) {
+                unfit.push((id, "localhost", problem));
+            }
+            continue;
         };
-        let why = match &state.node(id)?.phase {
-            NodePhase::Unusable { reason } => reason,
-            _ => machine.problem.as_ref().filter(|_| machine.drained.is_none())?,
-        };
-        Some((id, &*machine.name, why.as_str()))
-    });
-    unfit.collect()
+        let Some(node) = state.node(id) else { continue };
+
+        // A machine that a client has drained is reported as drained, even if it fails a health check.
+        if let NodePhase::Unusable { reason } = &node.phase {
+            unfit.push((id, &*machine.name, reason.as_str()));
+        } else if let Some(problem) = &machine.problem
+            && machine.drained.is_none()
+        {
+            unfit.push((id, &*machine.name, problem.as_str()));
+        }
+    }
+    unfit
 }
