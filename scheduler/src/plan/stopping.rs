@@ -2,6 +2,36 @@
 //!
 //! Each waiting run that `challengers` selects gets a `challenge`: `rights` lists who may give way, `solve` chooses among
 //! them, and `outcome` checks each choice on a scenario.
+//!
+//! # An example
+//!
+//! A pool with `preemption: bands` has two full nodes of 8 GPUs. Node A runs `sweep`, an array whose two elements hold 4
+//! GPUs each. Node B runs `train`, which holds all 8. Both runs have low priority, and are past their `min_run_time`. Then
+//! `urgent` is submitted with high priority. It needs 8 GPUs, placement finds no room for it, and the pool cannot grow.
+//!
+//! 1. `urgent` becomes a **challenger**: a waiting run for which victims are sought.
+//! 2. The running attempts form **units**, each of which stops as a whole. There are three: `train`, and each element of
+//!    `sweep`. All members of a gang would be one unit.
+//! 3. A **concession** is one way in which a unit may give way, with its rule and its cost. Here each unit has one, to be
+//!    preempted for a higher priority. An elastic unit could also *shrink*, which is milder; a concession that leaves the
+//!    unit fewer members is *graver*.
+//! 4. The solver starts from **seeds**, which are sets of concessions and have nothing to do with chance. The cheapest set
+//!    that makes room on a node is one: both elements for A, and `train` for B. So is each single concession. It adds to a
+//!    seed until the challenger fits on a **scenario**, a copy of the pool, and then takes back what is not needed.
+//! 5. The cheapest result wins. The stops here are of the same kind and band, so the work since the last checkpoint
+//!    decides. If `train` has just saved and `sweep` has not, `train` is the victim.
+//! 6. The decision is one `Rearrangement`, which stops `train` and gives `urgent` a **claim** on its places on B. The claim
+//!    is stored, so that no other run takes them while `train` uses its grace period. `urgent` starts when `train` has
+//!    ended, and `train` goes back to the queue.
+//!
+//! Had `urgent` only medium priority, a run of high priority that arrives during the grace period could take the claim from
+//! it. Such a **takeover** is a concession too, and the cheapest, since it stops nothing.
+//!
+//! With run quotas, the challenger needs quota as well as room, so a stop on another node may help by its quota alone. The
+//! solver also looks there if quota is **intricate**: if it depends on the node, or can get tighter when a run ends. A
+//! **promise** belongs to placement: it keeps quota for a waiting run against later ones, as a reservation keeps nodes.
+//!
+//! `docs/design/placement.md` has the rules in full.
 
 mod challenge;
 mod challengers;

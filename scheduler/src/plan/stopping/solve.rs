@@ -368,7 +368,8 @@ impl<'a, 'p> Solver<'a, 'p> {
             order.extend(seeds.iter().flat_map(|other| &other.chosen));
         }
 
-        // A unit's shrinks go before its other concessions, so that one remains if the graver concession is spared.
+        // Put the shrinks of an elastic unit before its complete stop. The search then tries a shrink first, and still has it
+        // among the chosen concessions when it tests whether the complete stop can be taken back.
         let mut with_shrinks = Vec::with_capacity(order.len());
         for at in order {
             if let Conceded::Unit { unit, restart_size: 0 } = self.all[at].what
