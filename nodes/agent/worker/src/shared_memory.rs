@@ -21,7 +21,7 @@ use crate::folder::ignore_absent;
 const FOLDER: &str = "/dev/shm";
 /// How many times a new file is searched for among the run's memory mappings. Reading the mappings is slow, and most
 /// such files belong to other programs.
-const LOOKS: u8 = 4;
+const MAX_SEARCHES: u8 = 4;
 /// The beginnings of names that continue with the id of the process that has made the file.
 const MAKER_PREFIXES: [&str; 2] = ["torch_", "__KMP_REGISTERED_LIB_"];
 
@@ -32,7 +32,7 @@ pub(crate) struct RunSegments {
     started_at: SystemTime,
     user: u32,
     /// The number of searches so far for each existing file, by inode.
-    looks: BTreeMap<u64, u8>,
+    searches: BTreeMap<u64, u8>,
     own: BTreeSet<u64>,
     /// The processes of the run that have segments with their id in the name. Nobody maps them while, for
     /// example, a batch waits in a queue.
@@ -50,7 +50,7 @@ impl RunSegments {
             command: process.pid,
             started_at: started,
             user: 0,
-            looks: BTreeMap::new(),
+            searches: BTreeMap::new(),
             own: BTreeSet::new(),
             makers: BTreeSet::new(),
         })
@@ -68,31 +68,43 @@ impl RunSegments {
     pub(crate) fn look(&mut self) -> io::Result<()> {
         // A launcher may change its user after its start.
         self.user = fs::metadata(format!("/proc/{}", self.command))?.uid();
-        let mut looks = BTreeMap::new();
-        let mut wanted = BTreeSet::new();
-        let mut makers = BTreeSet::new();
+
+        // List the files that may be the run's, and the processes that are named in them.
+        let mut searches = BTreeMap::new();
+        let mut candidates = BTreeSet::new();
+        let mut named_pids = BTreeSet::new();
         for entry in fs::read_dir(FOLDER)? {
             let entry = entry?;
-            let known = self.looks.get(&entry.ino()).copied();
-            let before = known.unwrap_or_else(|| if self.is_new(&entry) { 0 } else { LOOKS });
+            let inode = entry.ino();
+            let past_searches = match self.searches.get(&inode) {
+                Some(count) => *count,
+                None if self.is_new(&entry) => 0,
+                // A file that is older than the run, or another user's, is never searched for.
+                None => MAX_SEARCHES,
+            };
+            searches.insert(inode, past_searches.saturating_add(1));
+
             let maker = find_maker(&entry);
             if maker.is_some_and(|maker| self.makers.contains(&maker)) {
-                makers.extend(maker);
-            } else if before < LOOKS && !self.own.contains(&entry.ino()) {
-                wanted.insert(entry.ino());
-                makers.extend(maker);
+                // The name already shows that the file is the run's.
+                named_pids.extend(maker);
+            } else if past_searches < MAX_SEARCHES && !self.own.contains(&inode) {
+                candidates.insert(inode);
+                named_pids.extend(maker);
             }
-            looks.insert(entry.ino(), before.saturating_add(1));
         }
-        // The id of a process that has ended may be given to another run's.
-        self.makers.retain(|maker| makers.contains(maker) || procfs::process(*maker).is_some());
-        self.own.retain(|inode| looks.contains_key(inode));
-        self.looks = looks;
-        if !wanted.is_empty() {
+
+        // Forget the files and the processes that are gone. The id of a process that has ended may be given to another run's.
+        self.makers.retain(|maker| named_pids.contains(maker) || procfs::process(*maker).is_some());
+        self.own.retain(|inode| searches.contains_key(inode));
+        self.searches = searches;
+
+        // A candidate is the run's if one of the run's processes is named in it, or has it mapped.
+        if !candidates.is_empty() {
             let family = find_process_family(self.command, Vec::new())?;
             let processes = family.iter().map(|pid| pid.as_raw_nonzero().get());
-            self.makers.extend(processes.clone().filter(|pid| makers.contains(pid)));
-            self.own.extend(find_mapped_inodes(processes, "rw")?.intersection(&wanted));
+            self.makers.extend(processes.clone().filter(|pid| named_pids.contains(pid)));
+            self.own.extend(find_mapped_inodes(processes, "rw")?.intersection(&candidates));
         }
         Ok(())
     }

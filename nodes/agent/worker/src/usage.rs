@@ -104,9 +104,14 @@ impl NodeMeter {
                 let millis = reading.millis.min(LONGEST_READING_MS);
                 usage.cpu_milli.add(Some(reading.cpu_milli), millis);
                 usage.memory_mib.add(Some(reading.memory_bytes.div_ceil(1 << 20)), millis);
-                if (1..reading.memory_bytes >> 20).contains(&meter.command.memory_mib) {
+
+                // A command that has requested no memory has no limit to exceed.
+                let requested_mib = meter.command.memory_mib;
+                let used_mib = reading.memory_bytes >> 20;
+                if requested_mib > 0 && used_mib > requested_mib {
                     suspects.push(fence);
                 }
+
                 let has_new_pids = meter.pids != reading.pids;
                 if (std::mem::replace(&mut meter.had_new_pids, has_new_pids) || has_new_pids)
                     && meter.command.has_peers

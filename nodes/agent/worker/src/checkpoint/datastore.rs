@@ -56,17 +56,17 @@ impl CheckpointDatastore {
     ) -> Result<Option<Self>, End> {
         let Some(data) = &job.tidegate.data else { return Ok(None) };
         let Some(root) = data.checkpoints.clone() else { return Ok(None) };
+
         let account = preparer.tenants.find_later(assignment).await?;
+        let rclone =
+            if root.store.needs_rclone() { Some(data::ensure_rclone(preparer, log).await?) } else { None };
+
         Ok(Some(Self {
             directory: format!("{}/{}", stable_name(&preparer.config.cluster, assignment), rank(assignment)),
             departed: BTreeSet::new(),
             attempt: assignment.attempt,
             allowed: data.allowed.clone(),
-            rclone: if root.store.needs_rclone() {
-                Some(data::ensure_rclone(preparer, log).await?)
-            } else {
-                None
-            },
+            rclone,
             timeout: job.tidegate.data_timeout.map_or(RemoteAccess::default().timeout, Duration::from_secs),
             user: account.and_then(|account| Some(account.other_rights()?.clone().with_passage())),
             root,
@@ -172,31 +172,36 @@ impl CheckpointDatastore {
         // The controllers also acknowledge the record of a superseded attempt, without using it. Getting access proves that
         // this attempt was not superseded.
         let access = self.access(preparer, fence).await?;
-        let this = self.clone();
+
+        // The directory of a departed rank must be visited again as long as the record refers to anything in it.
         let used: BTreeSet<String> = record.entries().filter_map(|entry| entry.object.clone()).collect();
         let is_in_use = |directory: &&String| {
             used.iter().any(|object| object.rsplit_once('/').is_some_and(|(parent, _)| parent == *directory))
         };
         let remaining = self.departed.iter().filter(is_in_use).cloned().collect();
-        let delete = move || {
-            this.departed.iter().chain([&this.directory]).try_for_each(|directory| {
+
+        let this = self.clone();
+        let delete = move || -> Result<(), CheckpointError> {
+            for directory in this.departed.iter().chain([&this.directory]) {
                 let remote = Remote::open(&this.root.join(directory), &access)?;
                 let listing = match remote.list(ListDepth::One) {
-                    Err(error) if matches!(error.fault, RemoteFault::Missing) => return Ok(()),
+                    Err(error) if matches!(error.fault, RemoteFault::Missing) => continue,
                     listing => listing?,
                 };
-                let is_unused =
-                    |name: &String| this.may_delete(name) && !used.contains(&format!("{directory}/{name}"));
-                remote.delete(
-                    &listing.files().map(|file| file.path.clone()).filter(is_unused).collect::<Vec<_>>(),
-                )
-            })
+
+                let mut unused = Vec::from_iter(listing.files().map(|file| file.path.clone()));
+                unused.retain(|name| this.may_delete(name) && !used.contains(&format!("{directory}/{name}")));
+                remote.delete(&unused)?;
+            }
+            Ok(())
         };
         run_detached(delete).await??;
+
         self.departed = remaining;
         Ok(())
     }
 
+    /// Returns `true` if `name` is that of a content which this attempt or an earlier one has stored.
     fn may_delete(&self, name: &str) -> bool {
         name.split_once('-').is_some_and(|(attempt, digest)| {
             attempt.parse::<u32>().is_ok_and(|attempt| attempt <= self.attempt)
@@ -213,17 +218,21 @@ impl CheckpointDatastore {
     ) -> Result<ScratchDirectory, CheckpointError> {
         let access = self.access(preparer, fence).await?;
         let root = self.root.clone();
-        let all = preparer.node.restoring();
+        let restoring = preparer.node.restoring();
+
+        // The contents may be in the directories of several ranks or runs. Each directory takes one download.
         let mut directories: BTreeMap<String, Vec<(String, Digest)>> = BTreeMap::new();
         for (digest, object) in save.objects() {
             let (directory, name) = object.rsplit_once('/').unwrap_or(("", &object));
             directories.entry(directory.to_owned()).or_default().push((name.to_owned(), digest));
         }
+
         let download = move || {
-            fs::create_dir_all(&all)?;
-            let scratch =
-                ScratchDirectory::make(all.join(format!("{}-{:08x}", fence.0, rand::random::<u32>())))?;
+            fs::create_dir_all(&restoring)?;
+            let scratch_name = format!("{}-{:08x}", fence.0, rand::random::<u32>());
+            let scratch = ScratchDirectory::make(restoring.join(scratch_name))?;
             let arrived = scratch.0.join("arrived");
+
             for (directory, files) in directories {
                 let entries = files
                     .iter()
@@ -232,6 +241,8 @@ impl CheckpointDatastore {
                 let listing = RemoteListing { is_file: false, is_part: true, entries };
                 let from = root.join(&directory);
                 Remote::open(&from, &access)?.download(&listing, &arrived, &mut |_| ())?;
+
+                // A datastore verifies nothing, so a file gets its final name only once its digest is right.
                 let paths: Vec<_> = files.iter().map(|(name, _)| arrived.join(name)).collect();
                 let bytes =
                     paths.iter().filter_map(|path| path.metadata().ok()).map(|found| found.len()).sum();

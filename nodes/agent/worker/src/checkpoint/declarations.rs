@@ -37,21 +37,27 @@ impl CheckpointSaver {
     /// the declaration if the directory has changed since.
     pub(super) fn check_declaration(&mut self, listing: &DirectoryListing) -> bool {
         let Some(declared_at) = self.declared_at else { return false };
-        // Directory mtimes reveal deletions, but are ignored if there is a database, whose journal keeps changing them.
+
+        // Collect the times of all changes to the save. Directory mtimes reveal deletions, but are ignored if there is a
+        // database, whose journal keeps changing them.
+        let state = self.writes.select_in_directory(&listing.stamps, STATE);
+        let mut times = Vec::from_iter(state.map(|(_, stamp)| stamp.modified));
         let has_database =
             self.writes.select_in_directory(&listing.stamps, &[SavedRole::Database]).next().is_some();
-        let mut directories = Vec::new();
         if !has_database {
-            let own = listing.stamps.iter().filter(|(path, _)| !path.starts_with(WORKING_COPY));
-            let own = own.filter(|(_, stamp)| stamp.kind == StampKind::Directory);
-            directories.extend(own.map(|(_, stamp)| stamp.modified).chain([listing.modified]));
+            for (path, stamp) in &listing.stamps {
+                if stamp.kind == StampKind::Directory && !path.starts_with(WORKING_COPY) {
+                    times.push(stamp.modified);
+                }
+            }
+            times.push(listing.modified);
         }
-        let files = self.writes.select_in_directory(&listing.stamps, STATE).map(|(_, stamp)| stamp.modified);
+
         // Ignore an mtime in the future: the program set it explicitly, so it says nothing about the order of writes.
-        if files.chain(directories).all(|modified| modified <= declared_at || measure_age(modified).is_none())
-        {
+        if times.into_iter().all(|modified| modified <= declared_at || measure_age(modified).is_none()) {
             return true;
         }
+
         self.declared_at = None;
         self.has_missed_declaration = true;
         let text = "the checkpoint directory changed before a declared save was taken; wait until the marker file is gone, \

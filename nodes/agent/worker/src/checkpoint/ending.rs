@@ -22,7 +22,9 @@ use crate::{attempts::Finish, finish::replace_links, prepare::Preparer};
 pub(crate) fn take_back(preparer: &Preparer, finish: &mut Finish) -> bool {
     let fence = finish.assignment.fence;
     let folder = preparer.node.attempt(fence);
+
     match preparer.checkpoint_paths().release(finish, &folder) {
+        // The command has succeeded without touching its lent directory, so there is nothing to move.
         Ok(true) => return folder.ledger().exists() && finish.keeps_checkpoint,
         Ok(false) => {}
         Err(error) => {
@@ -30,6 +32,8 @@ pub(crate) fn take_back(preparer: &Preparer, finish: &mut Finish) -> bool {
             finish.lose_files(Note::incomplete(text));
         }
     }
+
+    // The working directory has come back inside the checkpoint directory, and must get its own place again.
     let record = finish.record.clone();
     if let Some(record) = &record
         && (record.stable_work.is_some() || record.checkpoint_dir.is_some())
@@ -43,6 +47,8 @@ pub(crate) fn take_back(preparer: &Preparer, finish: &mut Finish) -> bool {
             finish.lose_files(Note::incomplete(text));
         }
     }
+
+    // An attempt that has not started has no files, but its preparation may have stored a record.
     if !finish.ending.has_started() {
         let attempt = preparer.checkpoints.find(fence);
         return attempt.is_some_and(|attempt| locked(&attempt.prepared_record).is_some());
@@ -52,39 +58,52 @@ pub(crate) fn take_back(preparer: &Preparer, finish: &mut Finish) -> bool {
     if !finish.keeps_checkpoint {
         return false;
     }
-    let has_entries = |directory| fs::read_dir(directory).is_ok_and(|mut entries| entries.next().is_some());
+
+    // The working directory matters if another attempt may follow. A retry may also have got another limit, which only the
+    // saver asks for.
     let may_run_again = finish.ending.end != End::Succeeded || finish.assignment.gang.is_some();
-    // A retry may have got another limit, which only the saver asks for.
-    (may_run_again || finish.assignment.attempt > 1) && (record.has_code_files || !folder.is_work_untouched())
-        || has_entries(record.find_checkpoint_directory(&folder))
+    let is_retry = finish.assignment.attempt > 1;
+    if (may_run_again || is_retry) && (record.has_code_files || !folder.is_work_untouched()) {
+        return true;
+    }
+
+    let has_entries = |directory| fs::read_dir(directory).is_ok_and(|mut entries| entries.next().is_some());
+    let is_secondary_with_outputs = rank(&finish.assignment) > 0 && !record.outputs.is_empty();
+    has_entries(record.find_checkpoint_directory(&folder))
         || needs_closing_record(&finish.assignment, &finish.ending.end)
         || folder.ledger().exists()
-        || rank(&finish.assignment) > 0 && !record.outputs.is_empty()
+        || is_secondary_with_outputs
 }
 
 /// Stores what a command has left for its next attempt, and adds notes for the user to `finish`.
 pub(crate) async fn store_last(preparer: &Arc<Preparer>, finish: &mut Finish, announce: &Announce<'_>) {
     let fence = finish.assignment.fence;
     let attempt = preparer.checkpoints.attempt(fence);
+
     if !finish.ending.has_started() {
         if let Some(prepared) = locked(&attempt.prepared_record).take() {
             announce(CheckpointNews::Snapshot(prepared));
         }
         return;
     }
+
     let mut saver = attempt.saver.lock().await;
     let mut turn = SaverTurn::new(preparer, fence, &mut saver, announce);
-    let check = |saver: &mut CheckpointSaver| {
+
+    // A program that has only appended to its restored files has repeated its work, so its files are not stored.
+    let has_only_appended = |saver: &mut CheckpointSaver| {
         saver.check_reads()?;
         Ok(saver.restored.are_only_appended_to())
     };
-    if matches!(turn.with(check).await, Ok(true)) {
+    if matches!(turn.with(has_only_appended).await, Ok(true)) {
         return turn.start_clean(finish).await;
     }
+
     if finish.ending.end == End::Succeeded {
         turn.prepare_success(finish).await;
     }
 
+    // If the controllers have lost an earlier file, a second try stores all files anew.
     let save = || -> MakeSave {
         let ending = finish.ending.clone();
         Box::new(move |saver| saver.save_final(&ending))
@@ -93,6 +112,7 @@ pub(crate) async fn store_last(preparer: &Arc<Preparer>, finish: &mut Finish, an
     if matches!(stored, Err(CheckpointError::LostByControllers(_))) {
         stored = turn.store(save()).await;
     }
+
     match stored {
         Ok(()) => {
             finish.is_workdir_in_store =
@@ -102,6 +122,7 @@ pub(crate) async fn store_last(preparer: &Arc<Preparer>, finish: &mut Finish, an
         // The checkpoint may be the run's model, so losing it fails the run. A retry resumes from the previous checkpoint.
         Err(error) => finish.lose_files(Note::detail(format!("the last checkpoint was not stored: {error}"))),
     }
+
     if let Some(saver) = saver.as_ref() {
         finish.notes.extend(saver.notes.values().cloned());
         if let Some(file) = saver.restored.find_repeated_file().map(describe_path) {
@@ -132,6 +153,8 @@ impl SaverTurn<'_> {
         if !matches!(self.with(check).await, Ok(true)) {
             return;
         }
+
+        // The user may have raised the limit since the node last asked.
         self.update_limit().await;
         if matches!(self.with(CheckpointSaver::lacks_files).await, Ok(true)) {
             finish.fail_for_lost_files();
@@ -142,8 +165,10 @@ impl SaverTurn<'_> {
     async fn start_clean(&mut self, finish: &mut Finish) {
         let stored = self.store(Box::new(CheckpointSaver::save_clean_start)).await;
         let has_notice = self.saver.as_ref().is_some_and(|saver| saver.has_notice());
+
+        // Any other end, such as a failure or a stop with a notice, keeps its own meaning.
         let end = &mut finish.ending.end;
-        if *end == End::Succeeded || *end == End::Stopped && !has_notice {
+        if *end == End::Succeeded || (*end == End::Stopped && !has_notice) {
             *end = match stored {
                 Ok(()) => End::GivenBack {
                     reason: "it does not resume, so it starts with a clean directory".to_owned(),
@@ -153,6 +178,7 @@ impl SaverTurn<'_> {
                 }
             };
         }
+
         finish.notes.push(Note::detail(
             "the program has appended to all its restored files without reading any, so its results would have been \
              there twice; further attempts start without them",
@@ -164,6 +190,8 @@ impl SaverTurn<'_> {
         let Some(saver) = self.saver.as_deref() else { return };
         finish.notes.extend(explain_existing_directory(saver, finish));
         let Some(mut recovery) = ResumeRecovery::choose(saver, finish) else { return };
+
+        // The recovery takes effect only if the record that asks for it is stored.
         let stored = match recovery {
             ResumeRecovery::Advise => Ok(()),
             ResumeRecovery::StartClean => self.store(Box::new(CheckpointSaver::save_clean_start)).await,
@@ -177,6 +205,7 @@ impl SaverTurn<'_> {
             )));
             recovery = ResumeRecovery::Advise;
         }
+
         let Some(saver) = self.saver.as_deref() else { return };
         // Readers will no longer find this attempt's files in the latest save.
         finish.is_workdir_in_store &= recovery == ResumeRecovery::Advise;

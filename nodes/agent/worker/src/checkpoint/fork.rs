@@ -26,9 +26,11 @@ pub(super) async fn find_source(
     let Some(fork) = &job.spec.fork else { return Ok(job.checkpoint(assignment)) };
     let run = &fork.run;
     let element = fork.find_element(assignment.slot.element);
-    let mut reason = "it has no such element".to_owned();
+    let is_in_gang = assignment.gang.is_some();
+
     // An instance that the other run did not have at its end starts from the files of the first.
-    for element in element.into_iter().chain(assignment.gang.is_some().then_some(0)) {
+    let mut reason = "it has no such element".to_owned();
+    for element in element.into_iter().chain(is_in_gang.then_some(0)) {
         let path = format!("{}/outputs?element={element}", format_run_path(run));
         let body = fetch_json(preparer, assignment, path).await?;
         if let Some(tree) = body["checkpoint"]["tree"].as_str().and_then(|tree| tree.parse().ok()) {
@@ -36,8 +38,10 @@ pub(super) async fn find_source(
         }
         reason = body["detail"].as_str().unwrap_or("it has left none").to_owned();
     }
+
+    // Only an element that has no counterpart in the other run may start without a checkpoint.
     let error = CheckpointError::NoSource { run: run.to_owned(), reason };
-    if element.is_some() || assignment.gang.is_some() {
+    if element.is_some() || is_in_gang {
         return Err(error);
     }
     notes.push(Note::detail(format!("this element starts from the beginning: {error}")));

@@ -59,9 +59,12 @@ pub(super) fn is_whole(place: &Path, name: &str) -> Option<bool> {
         let name = name.rsplit('/').next().unwrap_or_default();
         name.split('.').skip(1).any(|extension| wanted.contains(&extension))
     };
+
     match start[..] {
+        // An empty file is cut if its name promises a format that is never empty.
         [] => (has_tensor_extension(name) || has_extension(&["pth", "zip", "npy"])).then_some(false),
         [b'P', b'K', 3, 4, ..] => file.has_zip_end(),
+        // Safetensors begins with the length of its JSON header.
         [_, _, _, _, 0, 0, 0, 0, b'{', b'"', ..] => file.has_all_tensors(),
         [0x93, b'N', b'U', b'M', b'P', b'Y', 1, 0, low, high, ..] => {
             file.has_whole_array(u16::from_le_bytes([low, high]).into())
@@ -101,12 +104,14 @@ impl InspectedFile {
     /// Returns whether the end record at `at` closes the file's own archive. Stable-Baselines3 stores PyTorch's archives
     /// in its own, so a truncated file may end with one of theirs.
     fn is_outer_zip_end(&self, at: u64) -> Option<bool> {
+        // The end record, or that of ZIP64 before it, has the size and the offset of the archive's directory.
         let zip64 =
             at.checked_sub(ZIP64_END_BYTES).filter(|at| self.read(*at, 4).as_deref() == Some(b"PK\x06\x06"));
         let (directory_end, bytes, offset) = match zip64 {
             Some(at) => (at, self.read_number(at + 40, 8)?, self.read_number(at + 48, 8)?),
             None => (at, self.read_number(at + 12, 4)?, self.read_number(at + 16, 4)?),
         };
+
         let start = directory_end.checked_sub(bytes)?.checked_sub(offset)?;
         // Two calls of `torch.save` with one open file put one archive after the other.
         Some(bytes == 0 || start == 0 || self.read(start.checked_sub(ZIP_END_BYTES)?, 4)? == ZIP_END)

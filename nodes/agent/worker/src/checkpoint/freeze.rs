@@ -31,6 +31,7 @@ const MPI_LAUNCHERS: [&str; 4] = ["mpirun", "mpiexec", "orterun", "prterun"];
 
 /// Calls `work` while the processes of a command are stopped. They continue at the deadline, even if `work` hangs.
 pub(super) fn run_frozen<T>(command: u32, deadline: Instant, work: impl FnOnce() -> T) -> io::Result<T> {
+    // The guard process continues the others when `pipe` is closed.
     let (input, mut pipe) = io::pipe()?;
     let mut guard = Command::new(shell_program())
         .args(["-c", GUARD])
@@ -41,6 +42,8 @@ pub(super) fn run_frozen<T>(command: u32, deadline: Instant, work: impl FnOnce()
         .process_group(0)
         .spawn()?;
     let stopped = stop_family(command, &mut pipe);
+
+    // A thread closes the pipe when `work` has ended, which drops the channel's sender, or else at the deadline.
     let result = thread::scope(|scope| {
         let (_is_working, finished) = mpsc::channel::<()>();
         thread::Builder::new().spawn_scoped(scope, move || {
@@ -49,6 +52,7 @@ pub(super) fn run_frozen<T>(command: u32, deadline: Instant, work: impl FnOnce()
         })?;
         stopped.map(|()| work())
     });
+
     guard.wait()?;
     result
 }
@@ -63,6 +67,7 @@ fn stop_family(command: u32, guard: &mut impl Write) -> io::Result<()> {
         if found.is_empty() {
             break;
         }
+
         found.sort_by_cached_key(|pid| {
             procfs::process(pid.as_raw_nonzero().get()).map(|process| process.started_boot_us)
         });

@@ -61,6 +61,7 @@ struct InstantTries {
 enum TryOutcome {
     Verified(DirectoryListing),
     SaveInProgress,
+    /// The files have changed during the try.
     Moved,
 }
 
@@ -81,24 +82,32 @@ impl CheckpointSaver {
             is_running: true,
             overdue: None,
         };
-        let mapped_bytes = command.map_or(Ok(0), |command| self.refresh_mapped(command))?;
+
+        let mapped_bytes = match command {
+            Some(command) => self.refresh_mapped(command)?,
+            None => 0,
+        };
         let mut outcome = self.try_freely(&mut tries)?;
+
         // Freezing does not help with a shared directory, because other nodes write to it too.
         let may_freeze = Instant::now() >= self.freeze_due && self.ledger.shared_directory.is_none();
         let needs_freeze = match outcome {
             // Listings cannot show that a mapped file has changed during its copy.
-            TryOutcome::Verified(_) => (1..=MAX_FROZEN_BYTES).contains(&mapped_bytes),
+            TryOutcome::Verified(_) => mapped_bytes > 0 && mapped_bytes <= MAX_FROZEN_BYTES,
             TryOutcome::Moved => true,
             TryOutcome::SaveInProgress => false,
         };
-        if let Some(command) = command.filter(|_| needs_freeze && may_freeze) {
+        let freezes = needs_freeze && may_freeze;
+        if freezes && let Some(command) = command {
             outcome = self.try_frozen(&mut tries, command)?;
         }
+
         let TryOutcome::Verified(listing) = outcome else { return Ok(None) };
         self.add_outputs(&mut tries.snapshot, CaptureMethod::Prefix)?;
         drop(acting);
-        let was_paused = is_declared || needs_freeze && may_freeze;
-        if !was_paused {
+
+        // A program that has declared its save waits for the snapshot, so its files are as still as during a freeze.
+        if !is_declared && !freezes {
             self.warn_of_moving_copy();
         }
         Ok(Some((listing, tries.snapshot, tries.overdue)))
@@ -109,14 +118,17 @@ impl CheckpointSaver {
     fn refresh_mapped(&mut self, command: u32) -> io::Result<u64> {
         self.ledger.stamps.retain(|path, _| !self.mapped.contains(path));
         self.mapped.clear();
+
         let inodes = list_mapped_files(command)?;
         if inodes.is_empty() {
             return Ok(0);
         }
+
         let mut stamps = DirectoryListing::read(&self.folder, &self.ledger)?.stamps;
         // SQLite rebuilds its mapped index from its other files.
         stamps.retain(|path, stamp| inodes.contains(&stamp.inode) && !path.ends_with("-shm"));
         self.ledger.stamps.retain(|path, _| !stamps.contains_key(path));
+
         let bytes = stamps.values().map(|stamp| stamp.size).sum();
         self.mapped = stamps.into_keys().collect();
         Ok(bytes)
@@ -142,10 +154,12 @@ impl CheckpointSaver {
             is_running: false,
             overdue: None,
         };
+
         let TryOutcome::Verified(listing) = self.try_freely(&mut tries)? else {
             return Err(CheckpointError::OtherWriter);
         };
         self.add_outputs(&mut tries.snapshot, CaptureMethod::Link)?;
+
         let stored = self.ledger.stamps.clone();
         let changed = self.list_changed(&listing.stamps, &stored);
         let cut = self.writes.find_cut_file(&changed, ending);
@@ -166,6 +180,7 @@ impl CheckpointSaver {
         tracing::debug!("the files of the checkpoint never rest: freezing the command");
         let started = Instant::now();
         let deadline = started + MAX_FREEZE;
+
         let outcome = run_frozen(command, deadline, || {
             loop {
                 match self.try_once(tries, Some(deadline)) {
@@ -174,6 +189,7 @@ impl CheckpointSaver {
                 }
             }
         })??;
+
         if matches!(outcome, TryOutcome::Moved) {
             self.freeze_due = Instant::now() + PAUSE_AFTER_FAILED_FREEZE;
             return Err(CheckpointError::TooLargeToFreeze);
@@ -182,14 +198,19 @@ impl CheckpointSaver {
         Ok(outcome)
     }
 
+    /// Lists the files, captures those that have changed, and lists them again to see whether they have stayed as they were.
     fn try_once(&mut self, tries: &mut InstantTries, deadline: Option<Instant>) -> io::Result<TryOutcome> {
         let mut listing = DirectoryListing::read(&self.folder, &self.ledger)?;
         let stored = self.list_stored();
         let changed = self.list_changed(&listing.stamps, &stored);
+
         if tries.is_running {
+            // Leave a save in progress alone, unless it is overdue.
             let device = fs::metadata(self.folder.root())?.dev();
-            let open =
-                tries.command.map_or(Ok(BTreeMap::new()), |command| list_open_files(command, device))?;
+            let open = match tries.command {
+                Some(command) => list_open_files(command, device)?,
+                None => BTreeMap::new(),
+            };
             match self.writes.judge(&changed, &open) {
                 WriteVerdict::InProgress if tries.waits_for_saves && tries.overdue.is_none() => {
                     return Ok(TryOutcome::SaveInProgress);
@@ -197,10 +218,14 @@ impl CheckpointSaver {
                 WriteVerdict::Overdue(path) => tries.overdue = Some(path),
                 WriteVerdict::InProgress | WriteVerdict::AtRest => {}
             }
+
+            // Wait until the newest change is a tick old, so that any further write gets another timestamp.
             let times = listing.stamps.values().map(|stamp| stamp.modified).chain([listing.modified]);
             let youngest = times.filter_map(measure_age).min();
             thread::sleep(TICK.saturating_sub(youngest.unwrap_or(TICK)));
         }
+
+        // Capture the changed files, and the logs last. Each try captures mapped files anew, since stamps miss their changes.
         tries.snapshot.files.retain(|path, _| !self.mapped.contains(path));
         let mut is_complete = true;
         let mut logs = Vec::new();
@@ -210,6 +235,7 @@ impl CheckpointSaver {
                 logs.push(file);
                 continue;
             }
+
             // If a capture fails, continue with the other files, so that less work remains while the command is frozen.
             let method = self.choose_method(&file, tries.is_running);
             is_complete &= capture(&mut tries.snapshot, &file, file.stamp, method, deadline)?;
@@ -219,6 +245,7 @@ impl CheckpointSaver {
         }
         let Some(logs) = self.capture_logs(&mut tries.snapshot, &logs)? else { return Ok(TryOutcome::Moved) };
 
+        // The second listing must equal the first, except that a log may have grown beyond its captured part.
         let mut again = DirectoryListing::read(&self.folder, &self.ledger)?;
         for (path, stamp) in logs {
             if again.stamps.get(&path).is_some_and(|now| now.inode == stamp.inode && now.size >= stamp.size) {
@@ -229,6 +256,7 @@ impl CheckpointSaver {
         if !is_complete || !listing.is_same(&again) {
             return Ok(TryOutcome::Moved);
         }
+
         tries.snapshot.files.retain(|path, file| listing.stamps.get(path) == Some(&file.stamp));
         tries.snapshot.stamps = listing.stamps.clone();
         Ok(TryOutcome::Verified(listing))
@@ -247,9 +275,13 @@ impl CheckpointSaver {
             let Some(stamp) = FileStamp::of(&log.place).ok().filter(FileStamp::is_file) else {
                 return Ok(None);
             };
+
             let may_link = !self.overwritten.contains(log.path);
-            let is_captured = capture(snapshot, log, &stamp, self.choose_method(log, true), None)?
-                || may_link && capture(snapshot, log, &stamp, CaptureMethod::Prefix, None)?;
+            let mut is_captured = capture(snapshot, log, &stamp, self.choose_method(log, true), None)?;
+            if !is_captured && may_link {
+                // The log has grown during its copy, so take its beginning through a link.
+                is_captured = capture(snapshot, log, &stamp, CaptureMethod::Prefix, None)?;
+            }
             if !is_captured {
                 return Ok(None);
             }
@@ -281,13 +313,25 @@ impl CheckpointSaver {
     fn choose_method(&self, file: &ChangedFile<'_>, is_running: bool) -> CaptureMethod {
         let is_large = file.stamp.size > MAX_COPIED_BYTES;
         let is_shared = self.ledger.shared_directory.is_some() && !file.path.starts_with(WORKING_COPY);
-        match self.writes.role(file.path) {
-            SavedRole::State if is_shared && is_large => CaptureMethod::InPlace,
-            _ if is_shared => CaptureMethod::Copy,
-            _ if !is_running => CaptureMethod::Link,
-            _ if !is_large || self.overwritten.contains(file.path) || self.mapped.contains(file.path) => {
+        let role = self.writes.role(file.path);
+
+        // A shared directory is in the datastore already, so its large files stay where they are.
+        if is_shared {
+            return if role == SavedRole::State && is_large {
+                CaptureMethod::InPlace
+            } else {
                 CaptureMethod::Copy
-            }
+            };
+        }
+        if !is_running {
+            return CaptureMethod::Link;
+        }
+
+        // A small file is cheap to copy, and a link is of no use for a file that the program changes in place.
+        if !is_large || self.overwritten.contains(file.path) || self.mapped.contains(file.path) {
+            return CaptureMethod::Copy;
+        }
+        match role {
             SavedRole::State => CaptureMethod::Link,
             SavedRole::Log | SavedRole::Output => CaptureMethod::Prefix,
             SavedRole::Database => CaptureMethod::Copy,
@@ -304,6 +348,8 @@ impl CheckpointSaver {
             .into_iter()
             .map(|file| (file.path.to_owned(), file.place))
             .collect();
+
+        // A changed file is listed only in the version that was captured.
         for (path, place) in changed {
             outputs.remove(&path);
             // The command may have deleted or replaced the file since it was listed.
@@ -316,6 +362,7 @@ impl CheckpointSaver {
                 }
             }
         }
+
         snapshot.stamps.append(&mut outputs);
         Ok(())
     }

@@ -33,48 +33,43 @@ impl CheckpointSaver {
             return self.mirror_final();
         }
         let has_succeeded = ending.end == End::Succeeded;
-        // After a success the working directory is stored with the results, unless it goes to a datastore. Only a gang may
-        // still restart and need its copy.
-        if has_succeeded && self.attempt.assignment.gang.is_none() && self.ledger.datastore.is_none() {
-            self.ledger.working_copy = None;
-        }
-        // Read databases and mapped files again, because a write through `mmap` may leave the mtime unchanged.
-        let writes = &self.writes;
-        self.ledger
-            .stamps
-            .retain(|path, _| writes.role(path) != SavedRole::Database && !self.mapped.contains(path));
-        self.ledger.record.is_final = has_succeeded;
-        self.ledger.record.has_ended = true;
-        self.ledger.record.has_requeued_itself = matches!(ending.end, End::GivenBack { .. });
+        self.note_end(ending);
+
         self.read_marker()?;
         self.refresh_code()?;
         let (listing, snapshot, cut) = self.take_final(ending)?;
         self.observe(&listing);
+
+        // A program that declares its saves has vouched for nothing that it has written since the last one.
         let is_declared = self.check_declaration(&listing);
         let has_declared_before = !has_succeeded && !is_declared && self.count_declarations().is_some();
-        let mut changed = self.writes.select_in_directory(&listing.stamps, WORK);
-        let undeclared =
-            changed.find(|(path, stamp)| has_declared_before && self.handled.get(*path) != Some(stamp));
-        let undeclared = undeclared.map(|(path, _)| path.clone());
-        drop(changed);
+        let undeclared = if has_declared_before { self.find_changed_state(&listing.stamps) } else { None };
+
         // Results that are newer than the declared save would not agree with the position in it.
         let is_ahead = has_declared_before && undeclared.is_none() && self.has_new_work(&listing.stamps);
 
         self.warn_of_kept_cut_file(cut.as_deref(), has_succeeded, &snapshot.stamps);
-        let status = match undeclared.or(cut) {
-            _ if has_succeeded => SaveStatus::Settled,
-            _ if is_declared => self.declare(),
-            Some(path) => SaveStatus::Unfinished(path),
-            None if matches!(ending.end, End::Exited { .. } | End::GivenBack { .. }) => SaveStatus::Settled,
-            None => SaveStatus::Unknown,
+        let status = if has_succeeded {
+            SaveStatus::Settled
+        } else if is_declared {
+            self.declare()
+        } else if let Some(path) = undeclared.or(cut) {
+            SaveStatus::Unfinished(path)
+        } else if matches!(ending.end, End::Exited { .. } | End::GivenBack { .. }) {
+            SaveStatus::Settled
+        } else {
+            SaveStatus::Unknown
         };
-        // How the command has ended may show whether a save with a gap is whole.
+
+        // Even unchanged files are judged again if the last save had a gap or was skipped. How the command has ended may show
+        // that it is whole.
         let is_skipped = self.ledger.record.saves.first().is_some_and(|save| save.status.is_unfinished());
         let has_news = snapshot.stamps != self.ledger.stamps
             || self.ledger.watch.gap().is_some()
             || is_skipped
             || self.ledger.record.has_requeued_itself;
         self.last_stamps = Some(snapshot.stamps.clone());
+
         if !is_ahead && self.is_needed(&snapshot.stamps) && (has_succeeded || is_declared || has_news) {
             let pending = self.classify(snapshot, status, self.checked, CommandState::Ended(ending));
             self.warn_of_cut_save(&pending);
@@ -82,15 +77,47 @@ impl CheckpointSaver {
             if new.is_some() || self.ledger.record.unsent_output.is_none() {
                 return Ok(new);
             }
+
+            // The save was dropped, but the record must still say whether the outputs have arrived.
             let empty = self.folder.act_as_owner().and_then(|_acting| Snapshot::new(self.folder.linked()))?;
             return self.close_record(empty);
         }
-        let is_closed = needs_closing_record(&self.attempt.assignment, &ending.end) && !self.ledger.is_shared;
-        if is_closed || self.ledger.record.unsent_output.is_some() {
+
+        // There is nothing to save, but the next attempt may need to know that this one has ended in order.
+        let must_close =
+            needs_closing_record(&self.attempt.assignment, &ending.end) && !self.ledger.is_shared;
+        if must_close || self.ledger.record.unsent_output.is_some() {
             self.close_record(snapshot)
         } else {
             Ok(None)
         }
+    }
+
+    /// Records in the ledger how the command has ended, and which files the last snapshot has to read.
+    fn note_end(&mut self, ending: &AttemptEnding) {
+        // After a success the working directory is stored with the results, unless it goes to a datastore. Only a gang may
+        // still restart and need its copy.
+        let has_succeeded = ending.end == End::Succeeded;
+        if has_succeeded && self.attempt.assignment.gang.is_none() && self.ledger.datastore.is_none() {
+            self.ledger.working_copy = None;
+        }
+
+        // Read databases and mapped files again, because a write through `mmap` may leave the mtime unchanged.
+        let writes = &self.writes;
+        self.ledger
+            .stamps
+            .retain(|path, _| writes.role(path) != SavedRole::Database && !self.mapped.contains(path));
+
+        self.ledger.record.is_final = has_succeeded;
+        self.ledger.record.has_ended = true;
+        self.ledger.record.has_requeued_itself = matches!(ending.end, End::GivenBack { .. });
+    }
+
+    /// Returns the path of state or a database in the checkpoint directory that has changed since the last snapshot.
+    fn find_changed_state(&self, stamps: &FileStamps) -> Option<String> {
+        let mut files = self.writes.select_in_directory(stamps, WORK);
+        let (path, _) = files.find(|(path, stamp)| self.handled.get(*path) != Some(stamp))?;
+        Some(path.clone())
     }
 
     /// Makes a record without a new save, which says that the command has ended and whether its outputs have arrived.
@@ -105,7 +132,7 @@ impl CheckpointSaver {
         let has = |roles| self.writes.select(stamps, roles).next().is_some();
         has(STATE)
             || has(ALWAYS_OPEN)
-            || has(&[SavedRole::Output]) && self.is_secondary_rank()
+            || (has(&[SavedRole::Output]) && self.is_secondary_rank())
             || stamps.keys().any(|path| path.starts_with(WORKING_COPY))
             || self.ledger.record.all().next().is_some()
             || self.attempt.assignment.checkpoint.is_some()
@@ -129,6 +156,7 @@ impl CheckpointSaver {
         // Only nodes can read an export that they mount themselves.
         let is_readable =
             |datastore: &CheckpointDatastore| !matches!(datastore.root.store, RemoteStore::Nfs { .. });
+
         self.ledger.datastore.as_ref().is_some_and(is_readable)
             && self.ledger.working_copy.is_some()
             && self.last_stamps.as_ref() == Some(&self.ledger.stamps)
@@ -140,8 +168,10 @@ impl CheckpointSaver {
     /// earlier attempt.
     pub(super) fn lacks_files(&mut self) -> Result<bool, CheckpointError> {
         let listing = self.list()?;
-        let omitted = list_working_paths(&listing.stamps, &StampKind::Omitted);
+
+        // What an earlier attempt could not store is still lacking, unless the user has made it scratch since.
         self.notes.remove("missing");
+        let omitted = list_working_paths(&listing.stamps, &StampKind::Omitted);
         let missing = omitted.iter().find(|path| self.ledger.missing.contains(path));
         if let Some(path) = missing {
             let run = &self.attempt.assignment.run;
@@ -151,13 +181,16 @@ impl CheckpointSaver {
             );
             self.notes.insert("missing".to_owned(), Note::incomplete(text));
         }
+
         self.warn_of_unused_directory(&listing.stamps);
+
         // The listing has replaced the bytes of a name that is not UTF-8, so no file has the listed name.
         let has_unstorable_name = listing.stamps.iter().any(|(path, stamp)| {
             stamp.kind == StampKind::Unsupported
                 && path.contains(char::REPLACEMENT_CHARACTER)
                 && !self.ledger.resolve(&self.folder, path).exists()
         });
+
         Ok(listing.excess.is_some()
             || missing.is_some()
             || !listing.reserved.is_empty()
@@ -186,6 +219,7 @@ impl CheckpointSaver {
             self.ledger.record.saves.first().is_some_and(|save| save.status == SaveStatus::Overdue);
         let has_same_state =
             self.writes.select(stamps, STATE).eq(self.writes.select(&self.ledger.stamps, STATE));
+
         let text = match cut {
             Some(path) if has_succeeded => {
                 format!("{} is truncated, although the command has succeeded", describe_path(path))

@@ -78,17 +78,25 @@ impl CheckpointSaver {
     ) -> Result<Option<NewSave>, CheckpointError> {
         let started = Instant::now();
         let marker = self.folder.checkpoint_marker();
-        let pass = if self.mirror.lacks_files { MirrorPass::Requested } else { pass };
-        let pass = if marker.exists() { MirrorPass::Declared } else { pass };
+        let pass = if marker.exists() {
+            MirrorPass::Declared
+        } else if self.mirror.lacks_files {
+            MirrorPass::Requested
+        } else {
+            pass
+        };
+
         // A directory that has moved to its stable path gets a link in the attempt's folder only after a moment.
         let is_reachable = self.ledger.directory(&self.folder).exists();
-        if !is_reachable || pass == MirrorPass::Periodic && self.mirror.due.is_some_and(|due| started < due) {
+        let is_too_early = pass == MirrorPass::Periodic && self.mirror.due.is_some_and(|due| started < due);
+        if !is_reachable || is_too_early {
             return Ok(None);
         }
 
         let new = self.mirror_directory(pass, command)?;
         self.mirror.lacks_files = false;
         self.mirror.due = Some(Instant::now() + MAX_PAUSE.min(started.elapsed() * PAUSE_FACTOR));
+
         if pass == MirrorPass::Declared {
             ignore_absent(fs::remove_file(marker))?;
         }
@@ -101,16 +109,20 @@ impl CheckpointSaver {
         self.mirror_directory(MirrorPass::Final, None)
     }
 
+    /// Makes one pass over the session's directory. Returns `None` if there is nothing to store.
     fn mirror_directory(
         &mut self,
         pass: MirrorPass,
         command: Option<u32>,
     ) -> Result<Option<NewSave>, CheckpointError> {
         let listed_at = read_clock();
+
+        // The stamps of mapped files don't show all changes, so the last pass reads those files again.
         if pass == MirrorPass::Final {
             self.ledger.stamps.retain(|path, _| !self.mirror.mapped.contains(path));
         }
         let (snapshot, SessionListing { modes, skipped, kept, .. }) = self.capture_files(pass, command)?;
+
         if let Some(path) = kept {
             let text = format!(
                 "`{path:.300}` is gone, but stays stored like all deleted files, because it may have moved to where nothing is stored"
@@ -120,6 +132,7 @@ impl CheckpointSaver {
         for (path, reason) in skipped {
             self.warn_once(&path, Note::incomplete(format!("`{path:.300}` is not stored: {reason}")));
         }
+
         // The first pass stores even an unchanged directory, so that the session has files of its own from its start.
         let is_needed =
             matches!(pass, MirrorPass::Declared | MirrorPass::Final) || self.ledger.content.is_none();
@@ -134,9 +147,12 @@ impl CheckpointSaver {
         let (mut new, mut save) = self.read_snapshot(snapshot, status, pass == MirrorPass::Final)?;
         modes.apply_to(&mut save.entries);
         self.warn_of_size(&save);
+
         new.ledger.stamps = new.snapshot.stamps.clone();
         new.ledger.has_new_save = false;
         new.ledger.record.add_session_snapshot(save, listed_at);
+
+        // A record has a maximum size, so drop the oldest saves until it fits.
         while let Err(error) = new.ledger.seal(&self.attempt.assignment, &mut new.contents) {
             if !new.ledger.record.forget_oldest_save() {
                 return Err(error.into());
@@ -171,10 +187,14 @@ impl CheckpointSaver {
         let mut changed: FileStamps = listing.stamps.clone();
         changed.retain(|path, stamp| stamp.is_file() && stored.get(path) != Some(stamp));
         self.mirror.waiting.retain(|path, _| changed.contains_key(path));
-        if let Some(command) = command.filter(|_| !changed.is_empty()) {
+
+        if !changed.is_empty()
+            && let Some(command) = command
+        {
             let inodes = list_mapped_files(command)?;
             let mapped = changed.iter().filter(|(_, stamp)| inodes.contains(&stamp.inode));
             self.mirror.mapped.extend(mapped.map(|(path, _)| path.clone()));
+
             // A write after the capture must get a later time than the listed one, or it would never be noticed.
             thread::sleep(TICK);
         }
@@ -189,14 +209,18 @@ impl CheckpointSaver {
                 Ok(false) => {}
                 Err(error) => listing.skip(path.clone(), &error),
             }
+
+            // The file was not captured, so the snapshot lists its stored version, if there is one.
             match stored.get(&path) {
                 Some(before) => listing.stamps.insert(path, before.clone()),
                 None => listing.stamps.remove(&path),
             };
         }
+
         listing.keep_unlisted(&stored);
         snapshot.files.retain(|path, _| listing.stamps.contains_key(path));
         snapshot.stamps = std::mem::take(&mut listing.stamps);
+
         let method = if pass == MirrorPass::Final { CaptureMethod::Link } else { CaptureMethod::Prefix };
         self.add_outputs(&mut snapshot, method)?;
         Ok((snapshot, listing))
@@ -213,15 +237,20 @@ impl CheckpointSaver {
         let place = self.ledger.resolve(&self.folder, path);
         // A link to an unreadable file would fail the whole snapshot later.
         open_log(&place)?;
+
         let must_copy = stamp.size <= MAX_COPIED_BYTES
             || self.overwritten.contains(path)
             || self.mirror.mapped.contains(path);
-        let method = match SavedRole::of(path) {
-            _ if pass == MirrorPass::Final => CaptureMethod::Link,
-            _ if must_copy => CaptureMethod::Copy,
-            SavedRole::Log => CaptureMethod::Prefix,
-            _ => CaptureMethod::Link,
+        let method = if pass == MirrorPass::Final {
+            CaptureMethod::Link
+        } else if must_copy {
+            CaptureMethod::Copy
+        } else if SavedRole::of(path) == SavedRole::Log {
+            CaptureMethod::Prefix
+        } else {
+            CaptureMethod::Link
         };
+
         let mut capture = |method| {
             snapshot.capture(path, CapturedFile { method, place: place.clone(), stamp: stamp.clone() }, None)
         };

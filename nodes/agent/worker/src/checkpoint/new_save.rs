@@ -64,14 +64,17 @@ impl CheckpointSaver {
     ) -> Result<(NewSave, CheckpointSave), CheckpointError> {
         let _acting = self.folder.act_as_owner()?;
         let mut new = NewSave::new(snapshot, self.ledger.clone());
+
         if new.ledger.datastore.is_none() {
             let known = if has_ended { self.final_digests.clone() } else { FinalDigests::default() };
             new.contents.send_early(EarlySender::new(&self.remote, None, known));
         }
+
         let files: Vec<_> = new.snapshot.files.iter().collect();
         let bytes = files.iter().map(|(_, file)| file.stamp.size).sum();
         let hashed = map_files(&files, bytes, &|(path, file)| new.hash(path, file))?;
         let hashed = files.iter().map(|(path, _)| (*path).clone()).zip(hashed).collect();
+
         let entries = self.build_entries(&mut new, hashed)?;
         let deleted = list_working_paths(&new.snapshot.stamps, &StampKind::Deleted);
         let omitted = list_working_paths(&new.snapshot.stamps, &StampKind::Omitted);
@@ -88,6 +91,7 @@ impl CheckpointSaver {
     ) -> (CheckpointSave, Vec<&'a String>) {
         let newest = self.ledger.record.all().take(1).flat_map(|save| &save.entries);
         let newest: BTreeMap<&String, &SavedEntry> = newest.map(|entry| (&entry.path, entry)).collect();
+
         let mut entries = Vec::new();
         let mut logs = Vec::new();
         for (path, stamp) in &snapshot.stamps {
@@ -99,18 +103,20 @@ impl CheckpointSaver {
                     TreeKind::File { digest: Digest::from_bytes([0; 32]), size: stamp.size, executable }
                 }
             };
-            entries.push(match newest.get(path).copied() {
-                Some(before)
-                    if before.modified == stamp.modified || self.ledger.stamps.get(path) == Some(stamp) =>
-                {
-                    before.clone()
-                }
-                Some(before) if self.has_only_gained_lines(before, snapshot) => {
-                    logs.push(path);
-                    before.clone()
-                }
-                before => self.build_entry(path.clone(), kind, stamp.modified, before),
-            });
+
+            let before = newest.get(path).copied();
+            if let Some(before) = before
+                && (before.modified == stamp.modified || self.ledger.stamps.get(path) == Some(stamp))
+            {
+                entries.push(before.clone());
+            } else if let Some(before) = before
+                && self.has_only_gained_lines(before, snapshot)
+            {
+                logs.push(path);
+                entries.push(before.clone());
+            } else {
+                entries.push(self.build_entry(path.clone(), kind, stamp.modified, before));
+            }
         }
         (CheckpointSave { entries, status, ..CheckpointSave::default() }, logs)
     }
@@ -118,21 +124,24 @@ impl CheckpointSaver {
     /// Returns `true` if `snapshot` has the file `before` with more lines of text at its end. A file that cannot be read
     /// here fails the snapshot when it is hashed.
     fn has_only_gained_lines(&self, before: &SavedEntry, snapshot: &Snapshot) -> bool {
-        let (Some((digest, size)), Some(file)) = (before.content(), snapshot.files.get(&before.path)) else {
+        let Some((digest, size)) = before.content() else { return false };
+        let Some(file) = snapshot.files.get(&before.path) else { return false };
+        let has_grown = size > 0 && size < file.stamp.size;
+        if before.role() != SavedRole::State || !before.is_in_directory() || !has_grown {
             return false;
-        };
+        }
+
+        // Both versions must end with a line, and the new one must begin with the old.
         let compare = || -> io::Result<bool> {
             let _acting = self.folder.act_as_owner()?;
-            let (opened, mut last) = (open_log(&file.place)?, [0]);
-            opened.read_exact_at(&mut last, size - 1)?;
-            Ok(last == *b"\n"
+            let opened = open_log(&file.place)?;
+            let mut old_end = [0];
+            opened.read_exact_at(&mut old_end, size - 1)?;
+            Ok(old_end == *b"\n"
                 && ends_with_line(&file.place)
                 && hash_reader(&mut opened.take(size))?.0 == digest)
         };
-        before.role() == SavedRole::State
-            && before.is_in_directory()
-            && (1..file.stamp.size).contains(&size)
-            && compare().unwrap_or(false)
+        compare().unwrap_or(false)
     }
 
     fn build_entry(
@@ -156,6 +165,7 @@ impl CheckpointSaver {
         }
     }
 
+    /// Returns an entry for each path of the snapshot, and adds the `hashed` contents that are not stored yet to `new`.
     fn build_entries(
         &self,
         new: &mut NewSave,
@@ -165,7 +175,9 @@ impl CheckpointSaver {
         let writer = rank(&self.attempt.assignment);
         let newest: BTreeMap<&String, &SavedEntry> =
             record.all().take(1).flat_map(|save| &save.entries).map(|entry| (&entry.path, entry)).collect();
-        // Do not deduplicate against files in the shared directory, because the program may delete them.
+
+        // Collect the contents that this instance has stored. Do not deduplicate against files in the shared directory, because
+        // the program may delete them.
         let is_lasting = |entry: &&SavedEntry| {
             let located = self.ledger.datastore.as_ref().zip(entry.object.as_ref());
             entry.writer == writer && !located.is_some_and(|(datastore, object)| datastore.is_shared(object))
@@ -173,13 +185,18 @@ impl CheckpointSaver {
         let own = record.entries().filter(is_lasting);
         let mut stored: BTreeMap<Digest, Option<String>> =
             own.filter_map(|entry| Some((entry.content()?.0, entry.object.clone()))).collect();
+
         let mut entries = Vec::new();
         for (path, stamp) in new.snapshot.stamps.clone() {
+            // A path whose stamp has not changed keeps its entry.
             let before = newest.get(&path).copied();
-            if let Some(before) = before.filter(|_| self.ledger.stamps.get(&path) == Some(&stamp)) {
+            if let Some(before) = before
+                && self.ledger.stamps.get(&path) == Some(&stamp)
+            {
                 entries.push(before.clone());
                 continue;
             }
+
             let (kind, object) = match &stamp.kind {
                 StampKind::Unsupported | StampKind::Deleted | StampKind::Omitted => continue,
                 StampKind::Directory => (TreeKind::Dir, None),
@@ -196,18 +213,18 @@ impl CheckpointSaver {
                     (kind, new.add(&path, file, &mut stored)?)
                 }
             };
+
             // Keep the previous entry of a file that was read again but is unchanged. This happens for files of another
             // run, and for databases after the command exits.
-            let is_unchanged = |before: &&SavedEntry| {
-                [OTHER_RUN, writer].contains(&before.writer)
-                    && before.kind == kind
-                    && before.modified == stamp.modified
-            };
-            if let Some(before) = before.filter(is_unchanged) {
+            if let Some(before) = before
+                && [OTHER_RUN, writer].contains(&before.writer)
+                && before.kind == kind
+                && before.modified == stamp.modified
+            {
                 entries.push(SavedEntry { object, ..before.clone() });
-                continue;
+            } else {
+                entries.push(SavedEntry { object, ..self.build_entry(path, kind, stamp.modified, before) });
             }
-            entries.push(SavedEntry { object, ..self.build_entry(path, kind, stamp.modified, before) });
         }
         Ok(entries)
     }
@@ -215,6 +232,7 @@ impl CheckpointSaver {
     /// Converts the absolute `target` of the symbolic link at `path` into a relative one. Returns `None` unless the
     /// target is inside the saved directory that contains the link.
     fn make_relative(&self, path: &str, target: &str) -> Option<String> {
+        // Find the paths by which the program may know the link's directory, and the link's own path in that directory.
         let (mut roots, link) = match path.splitn(3, '/').collect::<Vec<_>>()[..] {
             [OUTPUTS, name, link] => (vec![self.folder.output(name)], link),
             _ if let Some(link) = path.strip_prefix(WORKING_COPY) => {
@@ -224,6 +242,7 @@ impl CheckpointSaver {
             _ => ([vec![self.ledger.directory(&self.folder)], self.aliases.clone()].concat(), path),
         };
         roots.extend(roots[0].canonicalize());
+
         let inside = roots.iter().find_map(|root| Path::new(target).strip_prefix(root).ok())?;
         relative_path(inside, Path::new(link))?.into_os_string().into_string().ok()
     }
@@ -245,6 +264,7 @@ impl CheckpointSaver {
         let mut state = self.writes.select(stamps, &[SavedRole::State]).map(|(path, _)| path);
         let missing = state.find(|path| !path.starts_with(WORKING_COPY) && tree.get(path).is_none()).cloned();
         drop(state);
+
         if let Some(path) = missing {
             let rule =
                 "a checkpoint has only files, directories and links within itself, with names in UTF-8";
@@ -266,6 +286,8 @@ impl NewSave {
         let open = |place: &Path| {
             open_log(place).map_err(|error| io::Error::new(error.kind(), format!("`{path}`: {error}")))
         };
+
+        // A file that is held by its prefix may have grown since, so copy the part that the snapshot has.
         let mut source = file.place.clone();
         if file.method == CaptureMethod::Prefix {
             source.set_extension("copy");
@@ -275,6 +297,7 @@ impl NewSave {
                 return Err(CheckpointError::Overwritten(path.to_owned()));
             }
         }
+
         let (digest, size) = self.contents.hash(open(&source)?, file.stamp.size)?;
         Ok(HashedFile { method: file.method, source, digest, size })
     }
@@ -290,11 +313,13 @@ impl NewSave {
         if let Some(object) = stored.get(&digest) {
             return Ok(object.clone());
         }
+
         let object = match &self.ledger.datastore {
             Some(datastore) if method == CaptureMethod::InPlace => {
                 return Ok(Some(format!("{}/{path}", datastore.shared_directory())));
             }
             Some(datastore) => {
+                // A datastore is sent one directory, with a link to each new content.
                 let objects = self.snapshot.directory.0.join("objects");
                 if self.objects.is_none() {
                     make(&objects)?;
@@ -309,14 +334,16 @@ impl NewSave {
                 None
             }
         };
+
         stored.insert(digest, object.clone());
         Ok(object)
     }
 
     /// Checks that the snapshot is still valid, and fails if a file no longer has the content that was read.
     pub(super) fn check(&self) -> Result<(), CheckpointError> {
-        self.snapshot
-            .find_overwritten()
-            .map_or(Ok(()), |path| Err(CheckpointError::Overwritten(path.to_owned())))
+        match self.snapshot.find_overwritten() {
+            Some(path) => Err(CheckpointError::Overwritten(path.to_owned())),
+            None => Ok(()),
+        }
     }
 }

@@ -60,6 +60,8 @@ impl SaveSearch {
         if let Some(pattern) = &self.pattern {
             return self.find_matching(pattern, snapshot);
         }
+
+        // Look outside the checkpoint directory only if the job has not said where its saves are.
         let in_directory = infer(snapshot, &SavedEntry::is_in_directory);
         if in_directory.is_some() || self.checkpoint_dir.is_some() {
             return in_directory;
@@ -75,13 +77,16 @@ impl SaveSearch {
         let directory = self.checkpoint_dir.as_deref().unwrap_or(CHECKPOINT);
         let files = snapshot.entries.iter().filter(|entry| entry.kind != TreeKind::Dir);
         let matching = files.filter_map(|entry| {
+            // The pattern refers to paths as the program sees them from its working directory.
             let in_project = match entry.path.strip_prefix(WORKING_COPY) {
                 None if entry.is_in_directory() => format!("{directory}/{}", entry.path),
                 inside => inside.unwrap_or(&entry.path).to_owned(),
             };
+
+            // The save is the matching file, or the matching directory above it. The empty path is the checkpoint directory itself.
             let below = in_project.len() - pattern.find_match(&in_project)?.len();
-            // The empty path is the checkpoint directory itself.
             let path = &entry.path[..entry.path.len().saturating_sub(below)];
+
             let evidence = match find_sealed_directory(&entry.path) {
                 Some(sealed) if sealed == path => SaveEvidence::Sealed,
                 _ => judge_name(path).unwrap_or(SaveEvidence::Place),
@@ -95,6 +100,8 @@ impl SaveSearch {
 /// Returns the newest save among the entries that are `wanted`.
 fn infer<'a>(snapshot: &'a CheckpointSave, wanted: &dyn Fn(&SavedEntry) -> bool) -> Option<NewestSave<'a>> {
     let is_declared = matches!(snapshot.status, SaveStatus::Declared(_));
+
+    // Rate each file. Those in the directory of a training step, such as `checkpoint-100`, are set aside by that directory.
     let mut candidates = Vec::new();
     let mut steps: BTreeMap<&str, Vec<Option<NewestSave<'a>>>> = BTreeMap::new();
     for entry in snapshot.entries.iter().filter(|entry| wanted(entry) && may_be_state(entry)) {
@@ -103,6 +110,7 @@ fn infer<'a>(snapshot: &'a CheckpointSave, wanted: &dyn Fn(&SavedEntry) -> bool)
             candidates.push(NewestSave { evidence: SaveEvidence::Sealed, modified: *modified, path });
             continue;
         }
+
         let by_place = (is_declared || entry.can_make_save()).then_some(SaveEvidence::Place);
         let found =
             judge_name(path).or(by_place).map(|evidence| NewestSave { evidence, modified: *modified, path });
@@ -112,6 +120,7 @@ fn infer<'a>(snapshot: &'a CheckpointSave, wanted: &dyn Fn(&SavedEntry) -> bool)
         }
     }
 
+    // The directory of a step is one candidate, which is rated by its best file.
     for (step, files) in steps {
         let Some(main) = files.iter().flatten().max() else { continue };
         // An experiment may have a name such as `epoch100`, but only it has a last model.
@@ -155,10 +164,10 @@ fn judge_name(path: &str) -> Option<SaveEvidence> {
 
     // An archive such as `last.pth.tar` has two extensions.
     let is_model = name.split('.').skip(1).any(|part| is_among(part, MODEL_EXTENSIONS))
-        || is_among(extension, BINARY_EXTENSIONS) && (is_named || is_suggested);
+        || (is_among(extension, BINARY_EXTENSIONS) && (is_named || is_suggested));
     if !is_model {
         let is_text = is_among(extension, "json txt");
-        let has_name = is_named || is_suggested && !is_text;
+        let has_name = is_named || (is_suggested && !is_text);
         let is_excluded = is_among(extension, SOURCE_EXTENSIONS) || is_below(DATA_DIRECTORIES);
         return (has_name && !is_excluded).then_some(SaveEvidence::Name);
     }
@@ -169,8 +178,10 @@ fn judge_name(path: &str) -> Option<SaveEvidence> {
         Some(SaveEvidence::LastModel)
     } else if is_named {
         Some(SaveEvidence::NamedModel)
+    } else if is_below(SAVE_DIRECTORIES) || !is_below(DATA_DIRECTORIES) {
+        Some(SaveEvidence::Model)
     } else {
-        (is_below(SAVE_DIRECTORIES) || !is_below(DATA_DIRECTORIES)).then_some(SaveEvidence::Model)
+        None
     }
 }
 

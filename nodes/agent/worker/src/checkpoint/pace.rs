@@ -115,20 +115,26 @@ impl CheckpointSaver {
     pub(super) fn find_occasion(&mut self, stamps: &FileStamps) -> io::Result<Option<Occasion>> {
         let PendingChanges { save, logs, models, work } = self.find_changes(stamps);
         let now = Instant::now();
-        let had_new_state =
-            std::mem::replace(&mut self.pace.had_new_state, save.max(models) != ChangeState::None);
+        let had_new_state = self.pace.had_new_state;
+        self.pace.had_new_state = save != ChangeState::None || models != ChangeState::None;
+
         // If writes never pause, snapshot on even seconds, so that all instances capture the same save.
         let second = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_secs();
-        let is_ready = |change| {
-            change == ChangeState::Quiet
-                || change == ChangeState::Busy && had_new_state && second.is_multiple_of(2)
+        let is_ready = |change| match change {
+            ChangeState::None => false,
+            ChangeState::Quiet => true,
+            ChangeState::Busy => had_new_state && second.is_multiple_of(2),
         };
+
+        // A save in the checkpoint directory waits for no pause, and no other change causes a snapshot before it is ready.
         if save != ChangeState::None {
             return Ok(is_ready(save).then_some(Occasion::Save));
         }
         if self.review_due.is_some_and(|due| read_clock() >= due) {
             return Ok(Some(Occasion::Save));
         }
+
+        // Saves elsewhere, logs, mapped files and outputs wait for their pauses.
         if models != ChangeState::None && now >= self.pace.models_due {
             return Ok(is_ready(models).then_some(Occasion::Save));
         }
@@ -136,12 +142,13 @@ impl CheckpointSaver {
             let has_mapped = !self.mapped.is_empty() && now >= self.pace.models_due;
             if logs != ChangeState::None
                 || has_mapped
-                || self.is_secondary_rank() && self.have_outputs_changed()?
+                || (self.is_secondary_rank() && self.have_outputs_changed()?)
             {
                 return Ok(Some(Occasion::Save));
             }
         }
 
+        // Ordinary files come last. If they never rest, their snapshot needs a freeze, which has to be rare and short.
         let is_due = match work {
             ChangeState::None => false,
             ChangeState::Quiet => true,
@@ -156,7 +163,8 @@ impl CheckpointSaver {
     fn find_changes(&self, stamps: &FileStamps) -> PendingChanges {
         let is_written = |(path, stamp): &(&String, &FileStamp)| match self.handled.get(*path) {
             Some(before) => {
-                before.kind != stamp.kind || stamp.kind != StampKind::Directory && before != *stamp
+                // The stamp of a directory changes with its entries, which count by themselves.
+                before.kind != stamp.kind || (stamp.kind != StampKind::Directory && before != *stamp)
             }
             None => true,
         };
@@ -173,6 +181,8 @@ impl CheckpointSaver {
                 (false, _) if is_file && ALWAYS_OPEN.contains(&role) => &mut changes.logs,
                 (false, _) => continue,
             };
+
+            // One busy file makes its whole kind busy. A log or a removed file is never busy.
             let is_quiet = role == SavedRole::Log
                 || !stamps.contains_key(path)
                 || measure_age(stamp.modified).is_some_and(|age| age >= QUIET);

@@ -89,17 +89,24 @@ impl CheckpointPaths {
     /// Chooses the parent directories of the checkpoint paths, and spawns a thread that deletes what lost nodes have
     /// left there. `machine` is a directory that the nodes of this machine share.
     pub(super) fn open(node: &WorkerFolder, machine: &Path, cluster: &str) -> Self {
+        // If another user has taken the usual directory, use one with this user's id in its name.
         let candidates = [SHARED.to_owned(), format!("{SHARED}-{}", geteuid().as_raw())].map(PathBuf::from);
         let (shown, lock) =
             candidates.into_iter().find_map(|path| open_shared(&path).ok().map(|lock| (path, lock))).unzip();
-        let beside = machine.join("checkpoints");
-        let home = shown.clone().filter(|shown| is_on_same_mount(node.root(), shown)).unwrap_or(beside);
+
+        // Directories can be moved only within the node's own mount.
+        let home = match &shown {
+            Some(shown) if is_on_same_mount(node.root(), shown) => shown.clone(),
+            _ => machine.join("checkpoints"),
+        };
         let shown = shown.unwrap_or_else(|| home.clone());
+
         let swept = home.clone();
         let links = shown.clone();
         if let Err(error) = thread::Builder::new().spawn(move || sweep(&swept, &links)) {
             tracing::warn!(%error, "cannot delete the checkpoint directories of lost nodes");
         }
+
         Self {
             cluster: cluster.to_owned(),
             node: node.clone(),
@@ -125,6 +132,7 @@ impl CheckpointPaths {
         if self.home != self.shown || self.idle.lend(assignment.fence, &path).is_err() {
             return None;
         }
+
         let work = Some(path.join(project_directory::WORK));
         let place = CheckpointPlace::at(path.join(project_directory::CHECKPOINT));
         Some(CheckpointPlace { caveat: self.caveat(), is_lent: true, work, ..place })
@@ -143,6 +151,8 @@ impl CheckpointPaths {
         if has_image {
             return CheckpointPlace::by_launcher(folder.checkpoint(), path);
         }
+
+        // Try to move the directory to the path. A later attempt waits a little for its predecessor to leave it.
         let is_guest = shares_machine_with_lower_rank(assignment);
         let started = Instant::now();
         let error = loop {
@@ -160,6 +170,8 @@ impl CheckpointPaths {
                 Err(error) => break error,
             }
         };
+
+        // The path cannot be had, so the command gets a link in a mount namespace of its own, or else another path.
         let why = match error.kind() {
             io::ErrorKind::AlreadyExists => "another attempt or instance on this machine has it".to_owned(),
             _ => error.to_string(),
@@ -167,7 +179,7 @@ impl CheckpointPaths {
         if self.can_mount() {
             let caveat =
                 format!("the usual path of the checkpoint directory is only a link ({why}), {CONSEQUENCE}");
-            let caveat = (!is_guest).then_some(caveat);
+            let caveat = if is_guest { None } else { Some(caveat) };
             return CheckpointPlace { caveat, ..CheckpointPlace::by_launcher(folder.checkpoint(), path) };
         }
         let caveat = format!(
@@ -192,6 +204,7 @@ impl CheckpointPaths {
         if !folder.checkpoint().exists() {
             self.link_back(assignment, folder);
         }
+
         let work = place.path.join(project_directory::WORK);
         let path =
             path.map_or_else(|| place.path.join(project_directory::CHECKPOINT), |path| work.join(path));
@@ -199,16 +212,15 @@ impl CheckpointPaths {
     }
 
     fn caveat(&self) -> Option<String> {
-        let what = match self.home.display() {
-            home if self.home != self.shown => {
-                format!(
-                    "is only a link into {home}, because /var/tmp is on another file system than the node's directory"
-                )
-            }
-            home if self.shown != Path::new(SHARED) => {
-                format!("is in {home}, because this node cannot use {SHARED}")
-            }
-            _ => return None,
+        let home = self.home.display();
+        let what = if self.home != self.shown {
+            format!(
+                "is only a link into {home}, because /var/tmp is on another file system than the node's directory"
+            )
+        } else if self.shown != Path::new(SHARED) {
+            format!("is in {home}, because this node cannot use {SHARED}")
+        } else {
+            return None;
         };
         Some(format!(
             "the checkpoint directory {what}; on another machine its real path can differ, {CONSEQUENCE}"
@@ -225,29 +237,40 @@ impl CheckpointPaths {
         self.home.join(format!("{name}{HOLDER}"))
     }
 
+    /// Moves an attempt's checkpoint directory to the stable path `name`. Fails with `AlreadyExists` if another attempt has it.
     fn move_out(&self, name: &str, folder: &AttemptFolder, account: Option<&UnixAccount>) -> io::Result<()> {
         let holder = self.holder(name);
         let moved = self.home.join(name);
         let shown = self.shown.join(name);
+
+        // A lent directory has no holder at first, so only its processes show that it is in use.
         if moved.exists() && !holder.exists() && is_in_use(&shown) {
             return Err(io::ErrorKind::AlreadyExists.into());
         }
         self.hold(name, folder)?;
-        let move_there = || {
+
+        let move_there = || -> io::Result<()> {
             if let Some(account) = account {
                 give(&folder.checkpoint(), &account.as_file_user())?;
                 self.home.ancestors().take(2).try_for_each(make_traversable)?;
             }
-            let rename = || fs::rename(folder.checkpoint(), &moved);
-            rename().or_else(|_| remove_any(&moved).and_then(|()| rename()))?;
+            replace_by_rename(&folder.checkpoint(), &moved)?;
+
+            // On another file system, the stable path is a link. If that cannot be made, undo the move.
             if shown != moved {
                 remove_if_dangling(&shown);
-                symlink(&moved, &shown)
-                    .or_else(|error| fs::rename(&moved, folder.checkpoint()).and(Err(error)))?;
+                if let Err(error) = symlink(&moved, &shown) {
+                    fs::rename(&moved, folder.checkpoint())?;
+                    return Err(error);
+                }
             }
             Ok(())
         };
-        move_there().or_else(|error| fs::remove_file(&holder).and(Err(error)))
+        if let Err(error) = move_there() {
+            fs::remove_file(&holder)?;
+            return Err(error);
+        }
+        Ok(())
     }
 
     /// Returns the stable name of an attempt's checkpoint directory, or `None` unless the directory was moved out and
@@ -262,6 +285,7 @@ impl CheckpointPaths {
     /// find the directory. Short runs end before they need this.
     pub(crate) fn link_back(&self, assignment: &Assignment, folder: &AttemptFolder) {
         let link = || {
+            // A lent directory gets its holder only now.
             if self.find_held_name(assignment, folder).is_none() {
                 let record = folder.read_record()?;
                 if record.has_lent_directory {
@@ -271,6 +295,7 @@ impl CheckpointPaths {
                     project_directory::link_work(folder)?;
                 }
             }
+
             let Some(name) = self.find_held_name(assignment, folder) else { return Ok(()) };
             if folder.checkpoint().is_symlink() {
                 return Ok(());
@@ -278,6 +303,7 @@ impl CheckpointPaths {
             ignore_absent(fs::remove_dir(folder.checkpoint()))?;
             symlink(self.home.join(name), folder.checkpoint())
         };
+
         if let Err(error) = link() {
             tracing::warn!(%error, "cannot link to the checkpoint directory of an attempt");
         }
@@ -288,13 +314,14 @@ impl CheckpointPaths {
     pub(super) fn release(&self, finish: &Finish, folder: &AttemptFolder) -> io::Result<bool> {
         let name = stable_name(&self.cluster, &finish.assignment);
         let directory = self.home.join(&name);
+
         let move_back = || {
             let rename = || ignore_absent(fs::rename(&directory, folder.checkpoint()));
             rename().or_else(|_| remove_any(&folder.checkpoint()).and_then(|()| rename()))
         };
-        if finish.record.as_ref().is_some_and(|record| record.has_lent_directory)
-            && !self.holder(&name).exists()
-        {
+
+        let is_lent = finish.record.as_ref().is_some_and(|record| record.has_lent_directory);
+        if is_lent && !self.holder(&name).exists() {
             // Keep the directory for reuse only after a success. Otherwise the next attempt needs this path.
             let has_succeeded = finish.ending.end == End::Succeeded;
             if has_succeeded && self.idle.keep_if_untouched(finish.assignment.fence, directory.clone()) {
@@ -317,6 +344,7 @@ impl CheckpointPaths {
         if link().is_ok() {
             return Ok(());
         }
+
         fs::create_dir_all(&self.home)?;
         // The hard link needs the record's file, which is normally written later, so create it here. A reused folder
         // already has it.
@@ -329,6 +357,8 @@ impl CheckpointPaths {
     /// fails in most containers, or if user namespaces are disabled.
     fn can_mount(&self) -> bool {
         let scratch = self.node.root().join("mount-check");
+
+        // Let the launcher run an empty command with a mount.
         let try_launcher = || {
             remove_folder(&scratch).and_then(|()| make(&scratch))?;
             let plan = ContainerFiles { agent: &scratch, run: &scratch }.write_plan(&ContainerPlan {
@@ -345,6 +375,7 @@ impl CheckpointPaths {
                 Command::new(self.node.programs().join("tidegate")).arg("contained").arg(plan).output();
             remove_folder(&scratch).and(ended)
         };
+
         *self.can_mount.get_or_init(|| try_launcher().is_ok_and(|ended| ended.status.success()))
     }
 }
@@ -363,6 +394,8 @@ fn open_shared(path: &Path) -> io::Result<File> {
     let _exists = make(path);
     let directory =
         File::options().read(true).custom_flags(libc::O_DIRECTORY | libc::O_NOFOLLOW).open(path)?;
+
+    // Root takes the directory over, and its owner opens it to all. Any other user needs one of root's that is writable.
     if geteuid().is_root() {
         fchown(&directory, Some(0), Some(0))?;
     }
@@ -371,6 +404,7 @@ fn open_shared(path: &Path) -> io::Result<File> {
         0 => rustix::fs::access(path, rustix::fs::Access::WRITE_OK)?,
         _ => return Err(io::ErrorKind::PermissionDenied.into()),
     }
+
     let _is_being_cleaned = directory.try_lock_shared();
     Ok(directory)
 }
@@ -394,6 +428,7 @@ fn sweep(home: &Path, shown: &Path) {
             tracing::debug!(%error, directory = %entry.path().display(), "a checkpoint directory stays");
         }
     }
+
     fs::read_dir(shown).into_iter().flatten().flatten().for_each(|entry| remove_if_dangling(&entry.path()));
 }
 
@@ -432,6 +467,7 @@ fn remove_if_abandoned(home: &Path, shown: &Path, name: &str) -> io::Result<()> 
     if found.nlink() > 1 || found.ino() != holder.metadata()?.ino() {
         return Ok(());
     }
+
     remove_any(&home.join(name))?;
     remove_if_dangling(&shown.join(name));
     fs::remove_file(path)
@@ -441,6 +477,15 @@ fn remove_if_dangling(link: &Path) {
     if link.is_symlink() && link.try_exists().is_ok_and(|exists| !exists) {
         let _is_of_another_user = fs::remove_file(link);
     }
+}
+
+/// Renames `from` to `to`. If that fails, removes whatever is at `to` and tries again.
+fn replace_by_rename(from: &Path, to: &Path) -> io::Result<()> {
+    if fs::rename(from, to).is_ok() {
+        return Ok(());
+    }
+    remove_any(to)?;
+    fs::rename(from, to)
 }
 
 fn remove_any(path: &Path) -> io::Result<()> {

@@ -21,6 +21,7 @@ pub(super) async fn update_divergence(
     if assignment.gang.is_none() && !preparer.api.has_logged(assignment.fence) {
         return;
     }
+
     let path = format!("{}/divergence?element={}", format_run_path(&assignment.run), assignment.slot.element);
     let Ok(body) = tokio::time::timeout(MAX_WAIT, preparer.api.get_json(assignment.fence, path)).await else {
         return;

@@ -119,7 +119,11 @@ pub(super) fn move_work_back(
         // The command has removed its working directory, or put a link in its place.
         fs::remove_file(folder.work())?;
     }
-    path.map_or(Ok(()), |path| remove_link_among_outputs(folder, path))
+
+    match path {
+        Some(path) => remove_link_among_outputs(folder, path),
+        None => Ok(()),
+    }
 }
 
 /// Removes the link to a shared directory from `outputs/` or `logs/`, where it would be reported as a lost result.

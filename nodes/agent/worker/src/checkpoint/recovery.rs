@@ -41,6 +41,7 @@ impl ResumeRecovery {
         if record.is_session {
             return None;
         }
+
         let has_failed = match ending.end {
             End::Exited { code } => code != UNSENT,
             End::Signaled { out_of_memory, .. } => !out_of_memory,
@@ -51,16 +52,25 @@ impl ResumeRecovery {
         if !has_failed || !is_early || !has_resumed || saver.ledger.is_shared || record.has_saved() {
             return None;
         }
+
+        // A program that has read none of its files, and complains that a path exists, wants a clean directory.
         let has_work = record.earlier[0].entries.iter().any(SavedEntry::is_in_working_copy);
         if has_work && saver.restored.are_all_unread() && has_refused_existing_path(saver) {
             return Some(Self::StartClean);
         }
+
+        // If the job's preparation did not complete, the program never got to load the checkpoint.
         let _acting = saver.folder.act_as_owner().ok()?;
-        match ScriptOutcome::of_preparation(&saver.folder.work()).state() {
-            ScriptState::Incomplete { .. } => None,
-            _ if record.set_aside.is_some() => Some(Self::Return),
-            _ if record.can_go_back() => Some(Self::GoBack),
-            _ => Some(Self::Advise),
+        if let ScriptState::Incomplete { .. } = ScriptOutcome::of_preparation(&saver.folder.work()).state() {
+            return None;
+        }
+
+        if record.set_aside.is_some() {
+            Some(Self::Return)
+        } else if record.can_go_back() {
+            Some(Self::GoBack)
+        } else {
+            Some(Self::Advise)
         }
     }
 
@@ -68,9 +78,12 @@ impl ResumeRecovery {
     /// record that the recovery needs is stored.
     pub(super) fn apply(self, record: &CheckpointRecord, finish: &mut Finish) -> Note {
         let run = &finish.assignment.run;
-        Note::detail(match self {
+
+        // An attempt that is given back runs again without using up a retry.
+        let text = match self {
             Self::GoBack => {
-                let reason = format!("it failed soon after it resumed ({}), so it goes back one checkpoint", finish.ending.end);
+                let end = &finish.ending.end;
+                let reason = format!("it failed soon after it resumed ({end}), so it goes back one checkpoint");
                 finish.ending.end = End::GivenBack { reason };
                 "the checkpoint that it resumed from may hold an unfinished save; the next attempt uses the one before, and no retry"
                     .to_owned()
@@ -84,13 +97,14 @@ impl ResumeRecovery {
                     finish.assignment.attempt
                 )
             }
+            Self::Return => {
+                "it also failed with the previous checkpoint, so a further attempt resumes from the newer one again".to_owned()
+            }
+            // A snapshot without a mark has files, but no save.
             Self::Advise if record.earlier.first().is_some_and(|save| save.mark.is_none()) => format!(
                 "it started with the files of its earlier attempt; if those are the cause, `tidegate run retry {run} \
                  --checkpoint none` starts from the beginning"
             ),
-            Self::Return => {
-                "it also failed with the previous checkpoint, so a further attempt resumes from the newer one again".to_owned()
-            }
             Self::Advise => {
                 let (choice, effect) =
                     if record.earlier.len() > 1 { ("previous", "goes back one") } else { ("none", "starts from the beginning") };
@@ -99,7 +113,8 @@ impl ResumeRecovery {
                      `tidegate run retry {run} --checkpoint {choice}` {effect}"
                 )
             }
-        })
+        };
+        Note::detail(text)
     }
 }
 
@@ -110,14 +125,17 @@ pub(super) fn explain_existing_directory(saver: &CheckpointSaver, finish: &Finis
     if has_saves || !matches!(finish.ending.end, End::Exited { .. }) {
         return None;
     }
+
     let errors = read_last_errors(saver);
     let has_refused = EXISTS.into_iter().chain(["Is a directory"]).any(|words| errors.contains(words));
-    has_refused.then(|| {
-        Note::detail(format!(
-            "`{directory}` is made before the command starts, because it is the checkpoint directory; if the program must \
-             make that path itself, name the directory above it, or none: its files survive anyway"
-        ))
-    })
+    if !has_refused {
+        return None;
+    }
+
+    Some(Note::detail(format!(
+        "`{directory}` is made before the command starts, because it is the checkpoint directory; if the program must \
+         make that path itself, name the directory above it, or none: its files survive anyway"
+    )))
 }
 
 fn has_refused_existing_path(saver: &CheckpointSaver) -> bool {

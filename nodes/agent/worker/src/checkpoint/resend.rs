@@ -30,8 +30,11 @@ impl SaverTurn<'_> {
         Ok(())
     }
 
+    /// Sends the `missing` contents that this node still has, with a record that leaves out the saves which need any other.
     async fn resend(&mut self, missing: BTreeSet<Digest>) -> Result<(), CheckpointError> {
         tracing::info!(files = missing.len(), "sending the files of a checkpoint that the leader lacks");
+
+        // A content that this node no longer has is lost only if the controllers cannot obtain it either.
         let (mut contents, gone) = self.with(move |saver| saver.find_sources(missing)).await?;
         let mut lost = BTreeSet::new();
         for digest in gone {
@@ -54,8 +57,14 @@ impl SaverTurn<'_> {
         let news = ledger.describe_record();
         let is_whole = lost_path.is_none();
         self.with(move |saver| Ok(saver.adopt_resent(ledger, is_whole)?)).await?;
-        news.into_iter().for_each(self.announce);
-        lost_path.map_or(Ok(()), |path| Err(CheckpointError::LostByControllers(path)))
+        if let Some(news) = news {
+            (self.announce)(news);
+        }
+
+        match lost_path {
+            Some(path) => Err(CheckpointError::LostByControllers(path)),
+            None => Ok(()),
+        }
     }
 }
 
@@ -82,20 +91,19 @@ impl CheckpointSaver {
         let mut contents = UploadContents::default();
         let mut gone = BTreeSet::new();
         let mut tried = BTreeSet::new();
+
         for entry in self.ledger.record.entries() {
             let Some((digest, size)) = entry.content() else { continue };
             if !missing.contains(&digest) || !tried.insert((&entry.path, digest)) {
                 continue;
             }
+
             // A log may have grown since. A file that cannot be read is as useless as one that has changed.
             let place = self.ledger.resolve(&self.folder, &entry.path);
             let found = open_log(&place).and_then(|file| hash_reader(&mut file.take(size)));
             if found.is_ok_and(|found| found == (digest, size)) {
-                contents.add(
-                    digest,
-                    size,
-                    ContentSource::File(place, vec![FilePart::Bytes { from: 0, len: size }]),
-                );
+                let parts = vec![FilePart::Bytes { from: 0, len: size }];
+                contents.add(digest, size, ContentSource::File(place, parts));
                 missing.remove(&digest);
                 gone.remove(&digest);
             } else {
@@ -116,6 +124,8 @@ impl CheckpointLedger {
         let lost_paths: BTreeSet<String> =
             newest.filter(|entry| is_lost(entry)).map(|entry| entry.path.clone()).collect();
         let lost_path = lost_paths.first().cloned();
+
+        // Keep the highest number, so that no later save gets the number of one that is forgotten here.
         record.last_number = Some(record.find_last_number());
 
         // The files of a session do not belong together, so the others stay.
@@ -124,11 +134,13 @@ impl CheckpointLedger {
             newest.entries.retain(|entry| !is_lost(entry));
             newest.mark = None;
         }
+
         for saves in [&mut record.saves, &mut record.earlier] {
             saves.retain(|save| !save.entries.iter().any(is_lost));
         }
         record.set_aside.take_if(|save| save.entries.iter().any(is_lost));
 
+        // Without their stamps, the next snapshot stores the files anew: all those of a run, or the lost ones of a session.
         if lost_path.is_some() {
             self.has_new_save = false;
             self.stamps.retain(|path, _| record.is_session && !lost_paths.contains(path));

@@ -59,6 +59,7 @@ pub(crate) struct FetchedCheckpoint {
 }
 
 impl FetchedCheckpoint {
+    /// Chooses the save from which the attempt resumes, and fetches its contents. The error is how the attempt ends instead.
     pub(crate) async fn fetch(
         preparer: &Preparer,
         job: &JobPlan,
@@ -66,6 +67,8 @@ impl FetchedCheckpoint {
     ) -> Result<Self, End> {
         let log = PreparationLog::new(preparer.node.new_attempt(assignment.fence, false).stderr());
         let mut fetched = Self::default();
+
+        // A session that works in its owner's home gets that, and no checkpoint.
         if job.spec.uses_home() {
             fetched.ledger.record.is_session = true;
             Box::pin(fetched.check_out_home(preparer, assignment)).await?;
@@ -74,59 +77,68 @@ impl FetchedCheckpoint {
             }
             return Ok(fetched);
         }
+
         if let Some(datastore) = CheckpointDatastore::of(preparer, &job.spec, assignment, &log).await? {
             let checked = datastore.check(preparer, assignment.fence).await;
-            fetched.notes.extend(
-                checked
-                    .map_err(|error| classify_error("cannot write to the `checkpoint_store`", &error))?
-                    .map(Note::detail),
-            );
+            let warning =
+                checked.map_err(|error| classify_error("cannot write to the `checkpoint_store`", &error))?;
+            fetched.notes.extend(warning.map(Note::detail));
             fetched.ledger.record.store = Some(datastore.root.address.clone());
             fetched.ledger.datastore = Some(datastore);
         }
+
         fetched.ledger.record.keep = job.spec.tidegate.keep_saves;
         fetched.ledger.project_directory.clone_from(&job.spec.tidegate.checkpoint_dir);
+
         // Nothing is restored into a shared directory, so a session there has its files anyway.
-        if job.spec.program.is_session() && job.spec.tidegate.checkpoint_shared != Some(true) {
+        let is_shared = job.spec.tidegate.checkpoint_shared == Some(true);
+        if job.spec.program.is_session() && !is_shared {
             fetched.ledger.record.is_session = true;
         }
-        if job.spec.tidegate.checkpoint_shared == Some(true) {
+        if is_shared {
             fetched.open_shared_directory(preparer, assignment).await?;
         } else if job.spec.elasticity().is_some() {
             fetched.ledger.origin = Some(EntryOrigin { rank: rank(assignment), instances: assignment.count });
         }
+
         fetched.prepare_search(job)?;
         let chosen = fetched.choose(preparer, job, assignment).await;
         chosen.map_err(|error| classify_fetch_error(assignment, &error))?;
         fetched.check_outputs(&assignment.run)?;
+
         if let Err(error) = fetched.fetch_contents(preparer, assignment).await {
             fetched.fall_back(preparer, assignment, &error).await?;
             fetched.find_resumed_save(job);
         }
+
         fetched.note_arguments(job);
-        fetched.notes.iter().for_each(|note| log.line(&note.text));
+        for note in &fetched.notes {
+            log.line(&note.text);
+        }
         Ok(fetched)
     }
 
+    /// Makes the attempt use the directory that all instances share, in place of a checkpoint directory of its own.
     async fn open_shared_directory(
         &mut self,
         preparer: &Preparer,
         assignment: &Assignment,
     ) -> Result<(), End> {
         let no_directory = || {
-            End::CannotStart {
-            reason: "`tidegate.checkpoint_shared` needs a `checkpoint_store`, in the job or its pool, that is a directory which \
-                     all nodes have mounted"
-                .to_owned(),
-        }
+            let reason = "`tidegate.checkpoint_shared` needs a `checkpoint_store`, in the job or its pool, that is a directory which \
+                          all nodes have mounted";
+            End::CannotStart { reason: reason.to_owned() }
         };
-        let is_folder =
-            |datastore: &&CheckpointDatastore| matches!(datastore.root.store, RemoteStore::Folder { .. });
-        let datastore = self.ledger.datastore.as_ref().filter(is_folder).ok_or_else(no_directory)?;
+        let datastore = match &self.ledger.datastore {
+            Some(datastore) if matches!(datastore.root.store, RemoteStore::Folder { .. }) => datastore,
+            _ => return Err(no_directory()),
+        };
+
         let opened = datastore.open_shared_directory(preparer, assignment.fence).await;
         let opened =
             opened.map_err(|error| classify_error("cannot open the shared checkpoint directory", &error))?;
         let directory = opened.ok_or_else(no_directory)?;
+
         if !assignment.resume.from.is_latest() {
             let reason = format!(
                 "a shared checkpoint directory has no earlier versions; delete what the run must not use in {}, and retry it \
@@ -135,9 +147,11 @@ impl FetchedCheckpoint {
             );
             return Err(End::CannotStart { reason });
         }
+
+        // All instances see the same files, so only the first records them.
         self.ledger.is_shared = true;
         self.ledger.project_directory = None;
-        self.ledger.shared_directory = (rank(assignment) == 0).then(|| directory.clone());
+        self.ledger.shared_directory = if rank(assignment) == 0 { Some(directory.clone()) } else { None };
         self.shared = Some(directory);
         Ok(())
     }
@@ -152,15 +166,18 @@ impl FetchedCheckpoint {
         if !is_damage(error) || self.ledger.record.earlier.len() < 2 {
             return Err(classify_fetch_error(assignment, error));
         }
+
         self.ledger.record.earlier.remove(0);
         let fetched = self.fetch_contents(preparer, assignment).await;
         fetched.map_err(|error| classify_fetch_error(assignment, &error))?;
+
         let reason =
             format!("the latest checkpoint is damaged, so the run resumes from the one before: {error}");
         if assignment.gang.is_none() {
             self.notes.push(Note::incomplete(reason));
             return Ok(());
         }
+
         // Other instances may have the damaged file cached, so restart all of them from a record that omits this
         // checkpoint.
         let mut contents = UploadContents::default();
@@ -169,6 +186,7 @@ impl FetchedCheckpoint {
             Ok::<_, CheckpointError>(preparer.remote.put(&contents).await?)
         };
         stored.await.map_err(|error| classify_error("cannot change to the previous checkpoint", &error))?;
+
         *locked(&preparer.checkpoints.attempt(assignment.fence).prepared_record) = self.ledger.content;
         Err(End::GivenBack { reason })
     }
@@ -177,12 +195,74 @@ impl FetchedCheckpoint {
         &self.notes
     }
 
+    /// Finds the saves from which the attempt can resume, and puts them into its record with the chosen one first.
     async fn choose(
         &mut self,
         preparer: &Preparer,
         job: &JobPlan,
         assignment: &Assignment,
     ) -> Result<(), CheckpointError> {
+        let own_rank = rank(assignment);
+        let records = self.read_earlier_records(preparer, assignment).await?;
+
+        // Continue where the earlier attempts have left off.
+        self.ledger.record.startup_millis = records.get(&own_rank).and_then(|own| own.startup_millis);
+        self.ledger.record.last_number = records.values().map(CheckpointRecord::find_last_number).max();
+        self.inherit_findings(&records);
+        if own_rank == 0
+            && let Some(datastore) = &mut self.ledger.datastore
+        {
+            datastore.take_over_departed(&records, assignment.count);
+        }
+
+        // An attempt before the first save may have looked like one of a program that never resumes.
+        let mut found = resumable(&records, own_rank);
+        if job.spec.find_resume_arguments().is_some()
+            && found.checkpoints.first().is_some_and(|snapshot| self.search.find(snapshot).is_some())
+        {
+            self.ledger.record.starts_clean = false;
+        }
+        if self.ledger.record.starts_clean || job.spec.tidegate.restart == Some(RestartMode::Clean) {
+            remove_working_copies(&mut found);
+        }
+
+        // Omit the notes for a shared directory: the program sees it as it is, whichever save is chosen for its outputs.
+        if self.shared.is_none() {
+            for note in &found.notes {
+                self.notes.push(Note::incomplete(format!("in the last checkpoint, {note}")));
+            }
+        }
+        self.skip_newer_saves(&mut found, assignment.resume.from)?;
+
+        // Only a run without saves of its own starts from those of another run.
+        if !found.checkpoints.is_empty() {
+            self.lost_output = find_unsent_output(&records);
+        } else if let Some(given) = fork::find_source(preparer, job, assignment, &mut self.notes).await? {
+            self.is_repetition = fork::is_repetition(preparer, job, assignment).await?;
+            // A clean start of a repetition is one without the other run's files too.
+            if !(self.is_repetition && self.ledger.record.starts_clean) {
+                found = self.open_fork(read_record(preparer, given, OTHER_RUN).await?)?;
+                self.is_borrowed = job.spec.fork.is_some();
+            }
+        }
+
+        self.note_missing_files(&found);
+        self.ledger.record.earlier = found.checkpoints;
+        self.ledger.record.set_aside = found.set_aside;
+        self.ledger.record.adopt_other_sizes(assignment.count);
+        self.find_resumed_save(job);
+        if self.shared.is_some() {
+            self.assign_shared_entries(own_rank);
+        }
+        Ok(())
+    }
+
+    /// Reads the records that the instances of earlier attempts have stored, by rank.
+    async fn read_earlier_records(
+        &self,
+        preparer: &Preparer,
+        assignment: &Assignment,
+    ) -> Result<BTreeMap<u32, CheckpointRecord>, CheckpointError> {
         let stored = match (assignment.resume.from, &assignment.resume.members[..]) {
             (ResumeFrom::Nothing, _) => Vec::new(),
             (_, []) => assignment.checkpoint.map(|content| (rank(assignment), content)).into_iter().collect(),
@@ -194,35 +274,22 @@ impl FetchedCheckpoint {
         .await?;
         let mut records: BTreeMap<u32, CheckpointRecord> =
             stored.iter().map(|(rank, _)| *rank).zip(records).collect();
+
         // Agents of earlier releases did not mark the records of sessions.
         for record in records.values_mut() {
             record.is_session |= self.ledger.record.is_session;
         }
-        self.ledger.record.startup_millis = records.get(&rank(assignment)).and_then(|own| own.startup_millis);
-        if let Some(datastore) = self.ledger.datastore.as_mut().filter(|_| rank(assignment) == 0) {
-            datastore.take_over_departed(&records, assignment.count);
-        }
-        self.ledger.record.last_number = records.values().map(CheckpointRecord::find_last_number).max();
-        self.inherit_findings(&records);
-        let mut found = resumable(&records, rank(assignment));
-        // An attempt before the first save may have looked like one of a program that never resumes.
-        if job.spec.find_resume_arguments().is_some()
-            && found.checkpoints.first().is_some_and(|snapshot| self.search.find(snapshot).is_some())
-        {
-            self.ledger.record.starts_clean = false;
-        }
-        if self.ledger.record.starts_clean || job.spec.tidegate.restart == Some(RestartMode::Clean) {
-            remove_working_copies(&mut found);
-        }
-        // Omit the notes for a shared directory: the program sees it as it is, whichever save is chosen for its
-        // outputs.
-        let notes = found.notes.iter().filter(|_| self.shared.is_none());
-        self.notes.extend(notes.map(|note| Note::incomplete(format!("in the last checkpoint, {note}"))));
-        if assignment.resume.from == ResumeFrom::Previous && found.checkpoints.len() > 1 {
+        Ok(records)
+    }
+
+    /// Drops the saves that are newer than the one which a retry has asked for, and tells the user if the latest is not used.
+    fn skip_newer_saves(&mut self, found: &mut Resumable, from: ResumeFrom) -> Result<(), CheckpointError> {
+        if from == ResumeFrom::Previous && found.checkpoints.len() > 1 {
             found.checkpoints.remove(0);
             self.notes.push(Note::detail("it resumes from the previous checkpoint, as its retry has asked"));
         }
-        if let ResumeFrom::Save(number) = assignment.resume.from {
+
+        if let ResumeFrom::Save(number) = from {
             let position =
                 find_save(&found.checkpoints, number).ok_or(CheckpointError::UnknownSave(number))?;
             found.checkpoints.drain(..position);
@@ -230,24 +297,6 @@ impl FetchedCheckpoint {
         } else if found.set_aside.is_some() {
             let text = "it resumes from the previous checkpoint, because an attempt failed soon after it resumed from the latest";
             self.notes.push(Note::incomplete(text));
-        }
-        if !found.checkpoints.is_empty() {
-            self.lost_output = find_unsent_output(&records);
-        } else if let Some(given) = fork::find_source(preparer, job, assignment, &mut self.notes).await? {
-            self.is_repetition = fork::is_repetition(preparer, job, assignment).await?;
-            // A clean start of a repetition is one without the other run's files too.
-            if !(self.is_repetition && self.ledger.record.starts_clean) {
-                found = self.open_fork(read_record(preparer, given, OTHER_RUN).await?)?;
-                self.is_borrowed = job.spec.fork.is_some();
-            }
-        }
-        self.note_missing_files(&found);
-        self.ledger.record.earlier = found.checkpoints;
-        self.ledger.record.set_aside = found.set_aside;
-        self.ledger.record.adopt_other_sizes(assignment.count);
-        self.find_resumed_save(job);
-        if self.shared.is_some() {
-            self.assign_shared_entries(rank(assignment));
         }
         Ok(())
     }
@@ -291,13 +340,19 @@ impl FetchedCheckpoint {
     /// Turns the checkpoint of another run into the one that this run starts from.
     fn open_fork(&mut self, mut given: CheckpointRecord) -> Result<Resumable, CheckpointError> {
         let own = self.ledger.record.store.as_deref().map(|own| own.trim_end_matches('/'));
-        if let Some(store) = given.store.take().filter(|store| Some(store.trim_end_matches('/')) != own) {
+        if let Some(store) = given.store.take()
+            && Some(store.trim_end_matches('/')) != own
+        {
             return Err(CheckpointError::OtherStore(store));
         }
+
         given.is_final = true;
         given.is_session = self.ledger.record.is_session;
         let mut found = resumable(&BTreeMap::from([(0, given)]), 0);
-        found.checkpoints.iter_mut().for_each(|save| save.mark = None);
+        for save in &mut found.checkpoints {
+            save.mark = None;
+        }
+
         let has_checkpoint =
             found.checkpoints.iter().flat_map(|save| &save.entries).any(SavedEntry::is_in_directory);
         if self.ledger.record.is_session || !has_checkpoint {
@@ -315,10 +370,9 @@ impl FetchedCheckpoint {
     fn assign_shared_entries(&mut self, rank: u32) {
         for save in &mut self.ledger.record.earlier {
             save.entries.retain(|entry| rank == 0 || !entry.is_in_directory());
-            save.entries
-                .iter_mut()
-                .filter(|entry| entry.is_in_directory())
-                .for_each(|entry| entry.is_inherited = false);
+            for entry in save.entries.iter_mut().filter(|entry| entry.is_in_directory()) {
+                entry.is_inherited = false;
+            }
         }
     }
 
@@ -330,6 +384,7 @@ impl FetchedCheckpoint {
         Some(save)
     }
 
+    /// Fetches the contents of the chosen save: those with the controllers into the cache, and the others from the datastore.
     async fn fetch_contents(
         &mut self,
         preparer: &Preparer,
@@ -340,18 +395,18 @@ impl FetchedCheckpoint {
             entries = save.entries.len(),
             "fetching the checkpoint from which the attempt resumes"
         );
+
         let stored = save.entries.iter().filter(|entry| entry.object.is_none());
         let mut contents: Vec<Digest> = stored.filter_map(|entry| Some(entry.content()?.0)).collect();
         contents.sort_unstable();
         contents.dedup();
         let cache = self.cache.insert(preparer.cache.open().await?);
         preparer.fetch_blobs(assignment.fence, cache, contents, 0).await?;
+
         if !save.objects().is_empty() {
-            let datastore = self
-                .ledger
-                .datastore
-                .as_ref()
-                .ok_or_else(|| CheckpointError::OtherStore("a datastore".to_owned()))?;
+            let Some(datastore) = &self.ledger.datastore else {
+                return Err(CheckpointError::OtherStore("a datastore".to_owned()));
+            };
             self.downloaded = Some(datastore.download(preparer, assignment.fence, &save).await?);
         }
         Ok(())

@@ -89,9 +89,12 @@ impl RestoredWatch {
         if super::rank(assignment) > 0 || ledger.is_shared || !reads::are_recorded(folder.root())? {
             return Ok(Self::default());
         }
+
         let mut entries: Vec<&SavedEntry> =
             save.entries.iter().filter(|entry| entry.content().is_some()).collect();
-        // Slurm appends to the output of a requeued script.
+
+        // A clean start discards the files, so all must be watched, and nothing may suggest that the program expects them. The
+        // log of a script proves nothing, since Slurm too appends to the output of a requeued script.
         let is_log_of_script =
             |entry: &&SavedEntry| entry.path.ends_with(".out") || entry.path.ends_with(".err");
         let is_foreign = save.entries.iter().all(|entry| entry.writer == OTHER_RUN);
@@ -104,6 +107,7 @@ impl RestoredWatch {
             && !ledger.record.has_requeued_itself
             && !entries.iter().all(is_log_of_script);
 
+        // Hold the files open that are most likely the save, the newest first.
         entries.compact_sort_by_key(|entry| Reverse((entry.can_make_save(), entry.modified)));
         let mut files = Vec::new();
         for entry in entries.into_iter().take(MAX_WATCHED) {
@@ -120,6 +124,7 @@ impl RestoredWatch {
                 first_use: None,
             });
         }
+
         let is_watched =
             |found: &NewestSave<'_>| files.iter().any(|file| file.entry.path.starts_with(found.path));
         let evident_save = find_evident_save(save, ledger).filter(is_watched);
@@ -187,6 +192,7 @@ impl RestoredWatch {
         };
         let saves: Vec<&WatchedFile> = self.files.iter().filter(is_save).collect();
         let largest = saves.iter().map(|file| file.stamp.size).max()?;
+
         // A best model has about the size of the last one, and may be the only one that stays.
         let is_main = |file: &&WatchedFile| file.stamp.size >= largest / 2;
         let overwritten =
@@ -208,6 +214,7 @@ impl WatchedFile {
         if handle.metadata()?.atime() != UNREAD {
             return Ok(Some(FirstUse::Read));
         }
+
         Ok(match at_path {
             Ok(found) if self.stamp.matches(&found) => None,
             // A program may delete a save just before it writes the next, or move it aside.
@@ -222,9 +229,11 @@ impl WatchedFile {
 
     /// Returns `true` if the file, which now has `size` bytes, begins with its restored content and has more.
     fn has_grown(&self, size: u64) -> io::Result<bool> {
-        let Some((digest, restored)) = self.entry.content().filter(|(_, restored)| *restored < size) else {
+        let Some((digest, restored)) = self.entry.content() else { return Ok(false) };
+        if size <= restored {
             return Ok(false);
-        };
+        }
+
         let beginning: Digest = hash_reader(&mut open_log(&self.place)?.take(restored))?.0;
         Ok(beginning == digest)
     }
@@ -248,11 +257,13 @@ impl CheckpointSaver {
             let Ok(_acting) = self.folder.act_as_owner() else { return };
             self.restored.check();
         }
+
         if self.restored.has_loaded() {
             self.restored.evident_save = None;
             return;
         }
 
+        // The new save is a successor if its name differs from that of the restored one only in its numbers.
         let strip_digits = |path: &str| find_name(path).replace(|c: char| c.is_ascii_digit(), "");
         let is_successor = |new: NewestSave<'_>| {
             new.modified > written
@@ -270,17 +281,20 @@ impl CheckpointSaver {
         if self.ledger.has_ignored_save {
             return;
         }
+
         let Assignment { run, attempt, .. } = &self.attempt.assignment;
-        let kept = match self.ledger.record.earlier.first().and_then(CheckpointSave::number) {
-            _ if self.restored.is_foreign => "the run that it continues still has that save".to_owned(),
-            Some(number) => {
-                format!("that save is kept as `{run}@{number}`, and the run does not yield or move any more")
-            }
-            None => format!(
+        let number = self.ledger.record.earlier.first().and_then(CheckpointSave::number);
+        let kept = if self.restored.is_foreign {
+            "the run that it continues still has that save".to_owned()
+        } else if let Some(number) = number {
+            format!("that save is kept as `{run}@{number}`, and the run does not yield or move any more")
+        } else {
+            format!(
                 "`tidegate download {run} --attempt {}` fetches what the attempt before has left",
                 attempt.saturating_sub(1)
-            ),
+            )
         };
+
         let remedy = if self.restored.is_told_to_resume {
             "The arguments of `--on-resume` did not make it load that; compare them with the program's options"
         } else {

@@ -93,6 +93,7 @@ pub(super) struct CheckpointSaver {
 }
 
 impl CheckpointSaver {
+    /// Creates the saver of the attempt in `folder`, which continues from the ledger of its preparation or of an earlier agent.
     pub(super) fn load(preparer: &Preparer, folder: AttemptFolder) -> io::Result<Self> {
         let attempt = folder.read_record()?;
         let mut ledger = CheckpointLedger::read(&folder)?;
@@ -105,6 +106,8 @@ impl CheckpointSaver {
             let rules = preparer.checkpoints.find_rules(&attempt, folder.read_code_files()?);
             ledger.working_copy = Some(Arc::new(WorkingCopy::new(rules)));
         }
+
+        // Find the paths by which the command may know its checkpoint directory, since its links may use any of them.
         let stable_paths = preparer.checkpoint_paths().aliases(&attempt.assignment);
         let find_alias = |stable: &PathBuf| match &ledger.project_directory {
             Some(path) => stable.join(project_directory::WORK).join(path),
@@ -112,6 +115,7 @@ impl CheckpointSaver {
             None => stable.clone(),
         };
         let aliases = stable_paths.iter().map(find_alias).chain(ledger.shared_directory.clone()).collect();
+
         let shared = preparer.checkpoints.find(attempt.assignment.fence).unwrap_or_default();
         let mut saver = Self {
             aliases,
@@ -143,6 +147,7 @@ impl CheckpointSaver {
             attempt,
             ledger,
         };
+
         saver.review_due = saver.find_review_time();
         Ok(saver)
     }
@@ -171,6 +176,7 @@ impl CheckpointSaver {
         self.declared_at = None;
         self.has_missed_declaration = false;
         self.timer.count(&self.ledger.stamps, &mut self.ledger.times);
+
         if self.writes.select_in_directory(&self.ledger.stamps, WORK).next().is_some()
             && let Some(caveat) = self.attempt.checkpoint_caveat.take()
         {
@@ -211,6 +217,8 @@ impl CheckpointSaver {
         if self.ledger.record.is_session {
             return Ok(None);
         }
+
+        // Scans keep to their pace, unless the program has declared a save and waits for it.
         let started = Instant::now();
         let marker = self.read_marker()?;
         if started < self.pace.scan_due && marker.is_none() {
@@ -219,18 +227,18 @@ impl CheckpointSaver {
         let checked = std::mem::replace(&mut self.checked, read_clock());
         let listing = self.list()?;
         self.pace.count_scan(started);
+
         // This comes after the listing, so that it covers each changed file that the snapshot will read.
         self.check_reads()?;
         self.observe(&listing);
-        let is_declared = self.check_declaration(&listing);
-        let occasion = match self.count_declarations() {
-            _ if is_declared => Some(Occasion::Save),
-            Some(_) => None,
-            None if self.restored.are_only_appended_to() => None,
-            None => self.find_occasion(&listing.stamps)?,
-        };
-        let Some(occasion) = occasion else { return self.remove_marker(marker).map(|()| None) };
 
+        let is_declared = self.check_declaration(&listing);
+        let Some(occasion) = self.choose_occasion(&listing.stamps, is_declared)? else {
+            self.remove_marker(marker)?;
+            return Ok(None);
+        };
+
+        // A save that cannot be captured now is tried again at the next check. Any other failure starts a pause.
         self.pace.snapshot_began = Some(Instant::now());
         let (listing, snapshot, overdue) = match (self.take_instant(command, is_declared), occasion) {
             (Ok(Some(taken)), _) => taken,
@@ -247,37 +255,59 @@ impl CheckpointSaver {
                 return Err(error);
             }
         };
+
         let waited = self.postponed_since.take().map_or(0, |since| since.elapsed().as_nanos() as i64);
         if self.notes.remove(POSTPONED).is_some() {
             self.log("the checkpoint directory is stored again");
         }
+
+        // The files may have changed between the declaration and the snapshot. The snapshot has then skipped the check for a
+        // save in progress without reason, so it is discarded.
         let is_still_declared = self.check_declaration(&listing);
         self.remove_marker(marker)?;
-        let status = match overdue {
-            _ if is_still_declared => self.declare(),
-            // The declaration is stale, and the snapshot skipped the check for a save in progress, so discard the
-            // snapshot.
-            _ if is_declared => return Ok(None),
-            Some(path) if may_belong_to_save(&path) => {
-                let file = describe_path(&path);
-                let text =
-                    format!("{file} has been open or incomplete for a long time, so it is stored as it is");
-                self.warn_once("overdue", Note::detail(text));
-                SaveStatus::Overdue
-            }
-            Some(_) | None => SaveStatus::Unknown,
-        };
+        if is_declared && !is_still_declared {
+            return Ok(None);
+        }
+
+        let status = if is_still_declared { self.declare() } else { self.judge_undeclared(overdue) };
         Ok(Some(self.classify(snapshot, status, checked, CommandState::Running { waited })))
+    }
+
+    /// Returns the occasion for a snapshot of the files with `stamps`, or `None` if none is due.
+    fn choose_occasion(&mut self, stamps: &FileStamps, is_declared: bool) -> io::Result<Option<Occasion>> {
+        if is_declared {
+            return Ok(Some(Occasion::Save));
+        }
+
+        // Nothing else is stored of a program that declares its saves, or is about to start again without its files.
+        if self.count_declarations().is_some() || self.restored.are_only_appended_to() {
+            return Ok(None);
+        }
+        self.find_occasion(stamps)
+    }
+
+    /// Returns the status of a snapshot that the program has not declared. `overdue` is a file for which the node has stopped
+    /// waiting. The user is warned if it may be part of the save.
+    fn judge_undeclared(&mut self, overdue: Option<String>) -> SaveStatus {
+        let Some(path) = overdue.filter(|path| may_belong_to_save(path)) else { return SaveStatus::Unknown };
+
+        let file = describe_path(&path);
+        let text = format!("{file} has been open or incomplete for a long time, so it is stored as it is");
+        self.warn_once("overdue", Note::detail(text));
+        SaveStatus::Overdue
     }
 
     fn warn_of_long_wait(&mut self) {
         if self.postponed_since.get_or_insert_with(Instant::now).elapsed() < MAX_SILENT_WAIT {
             return;
         }
-        let cause = self.writes.find_awaited_file().map_or_else(
-            || "its files keep changing".to_owned(),
-            |path| format!("`{}` is open for writing or incomplete", path.trim_start_matches(WORKING_COPY)),
-        );
+
+        let cause = match self.writes.find_awaited_file() {
+            Some(path) => {
+                format!("`{}` is open for writing or incomplete", path.trim_start_matches(WORKING_COPY))
+            }
+            None => "its files keep changing".to_owned(),
+        };
         let text = format!(
             "the checkpoint directory has not been stored for a minute, because {cause}; unless a save takes that long, \
              keep such files elsewhere, or call `tidegate checkpoint` after each save"
@@ -292,24 +322,28 @@ impl CheckpointSaver {
         PendingSnapshot { snapshot, status, mark, progress, doubt }: PendingSnapshot,
         end: Option<&End>,
     ) -> Result<Option<NewSave>, CheckpointError> {
-        // Accept deleted files as intentional after a success, a declared save or a requeue. For example, a script may
-        // remove a lock file.
-        let is_intentional = matches!(end, Some(End::Succeeded | End::GivenBack { .. }))
-            || matches!(status, SaveStatus::Declared(_));
-        let (mut new, mut save) = self.read_snapshot(snapshot, status, end.is_some())?;
-        new.ledger.has_new_save = progress != SaveProgress::None
-            || end.is_some() && mark.is_some() && !self.ledger.has_ignored_save;
-        new.ledger.is_unproven = progress == SaveProgress::Unproven && end.is_none();
-        let is_declared = matches!(save.status, SaveStatus::Declared(_));
+        let is_declared = matches!(status, SaveStatus::Declared(_));
+        let has_ended = end.is_some();
+        let (mut new, mut save) = self.read_snapshot(snapshot, status, has_ended)?;
+
+        // Note what the leader and the next attempt are to be told about the save.
+        let has_ended_with_save = has_ended && mark.is_some() && !self.ledger.has_ignored_save;
+        new.ledger.has_new_save = progress != SaveProgress::None || has_ended_with_save;
+        new.ledger.is_unproven = progress == SaveProgress::Unproven && !has_ended;
         let awaited_file = if is_declared { None } else { self.ledger.watch.find_awaited_file() };
         new.ledger.record.awaited_file = awaited_file.map(str::to_owned);
         new.ledger.record.set_doubt(&save.status, doubt);
         save.mark = mark;
+
+        // Accept deleted files as intentional after a success, a declared save or a requeue. For example, a script may
+        // remove a lock file.
+        let is_intentional = is_declared || matches!(end, Some(End::Succeeded | End::GivenBack { .. }));
         if !is_intentional && self.ledger.record.would_lose_state(&save) {
             tracing::debug!("not storing the checkpoint: it lacks state that the stored one has");
             self.mark_handled(new.snapshot.stamps);
             return Ok(None);
         }
+
         self.warn_of_unsupported(&new.snapshot.stamps, &save)?;
         new.ledger.stamps = new.snapshot.stamps.clone();
         let record = &mut new.ledger.record;
@@ -317,6 +351,8 @@ impl CheckpointSaver {
         record.stopped_at = self.find_stop_time(end);
         record.unsent_output = self.uploads.find_unsent()?;
         record.add(save);
+
+        // A record has a maximum size, so drop the oldest snapshots until it fits.
         while let Err(error) = new.ledger.seal(&self.attempt.assignment, &mut new.contents) {
             if !new.ledger.record.forget_oldest_snapshot() {
                 return Err(error.into());
@@ -339,9 +375,11 @@ impl CheckpointSaver {
     /// Takes the files that the run's layer has added from the user's checkout for code, since the next attempt adds them too.
     pub(super) fn refresh_code(&mut self) -> io::Result<()> {
         let stamp = FileStamp::of(&self.folder.omitted_files()).ok();
-        let Some(copy) = self.ledger.working_copy.as_mut().filter(|copy| copy.layer_list != stamp) else {
+        let Some(copy) = &mut self.ledger.working_copy else { return Ok(()) };
+        if copy.layer_list == stamp {
             return Ok(());
-        };
+        }
+
         let copy = Arc::make_mut(copy);
         // The list may be half written. It is read again once it changes.
         match self.folder.read_omitted_files() {

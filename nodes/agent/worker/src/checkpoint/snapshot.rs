@@ -89,18 +89,18 @@ impl Snapshot {
         if self.files.get(path).is_some_and(|file| file.stamp == stamp && file.method == method) {
             return Ok(true);
         }
+
         self.files.remove(path);
         let place = self.directory.0.join(Digest::of(path.as_bytes()).hex());
         ignore_absent(fs::remove_file(&place))?;
+
         let captured = match method {
             CaptureMethod::Copy => copy(&source, &place, &stamp, deadline),
-            CaptureMethod::Link | CaptureMethod::Prefix => {
-                fs::hard_link(&source, &place).and_then(|()| FileStamp::of(&place)).map(|linked| {
-                    linked == stamp || method == CaptureMethod::Prefix && linked.inode == stamp.inode
-                })
-            }
+            CaptureMethod::Link | CaptureMethod::Prefix => link(&source, &place, &stamp, method),
             CaptureMethod::InPlace => Ok(true),
         };
+
+        // An error counts only if the file is still as it was listed. Otherwise the change of the file has caused it.
         match captured {
             Ok(true) => {
                 let place = if method == CaptureMethod::InPlace { source } else { place };
@@ -124,6 +124,16 @@ impl Snapshot {
     }
 }
 
+/// Links `target` to `source`. Returns `false` if that is no longer the version with `stamp`.
+fn link(source: &Path, target: &Path, stamp: &FileStamp, method: CaptureMethod) -> io::Result<bool> {
+    fs::hard_link(source, target)?;
+    let linked = FileStamp::of(target)?;
+
+    // A file of which only the prefix is wanted may have grown.
+    Ok(linked == *stamp || (method == CaptureMethod::Prefix && linked.inode == stamp.inode))
+}
+
+/// Copies `source` to `target`. Returns `false` if it is no longer the version with `stamp`, or `deadline` has passed.
 fn copy(source: &Path, target: &Path, stamp: &FileStamp, deadline: Option<Instant>) -> io::Result<bool> {
     let source = open_log(source)?;
     let mut copy = File::create_new(target)?;
@@ -131,9 +141,11 @@ fn copy(source: &Path, target: &Path, stamp: &FileStamp, deadline: Option<Instan
     if !is_current()? {
         return Ok(false);
     }
+
     if clone_file(&source, &copy) {
         return is_current();
     }
+
     // Refuse a copy that would use too much of the disk, because the command needs the space more than the snapshot
     // does.
     if stamp.size > CHUNK_BYTES && DiskSpace::of(target)?.is_less_than(stamp.size.saturating_mul(2)) {
@@ -142,6 +154,7 @@ fn copy(source: &Path, target: &Path, stamp: &FileStamp, deadline: Option<Instan
             "the node's disk has too little space for a copy",
         ));
     }
+
     loop {
         let copied = io::copy(&mut (&source).take(CHUNK_BYTES), &mut copy)?;
         if !is_current()? || deadline.is_some_and(|deadline| Instant::now() > deadline) {

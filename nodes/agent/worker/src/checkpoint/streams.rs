@@ -44,15 +44,20 @@ impl StreamWatch {
 
     /// Records one check, at which the changed files of state are `open`, or `closed` with their modification times.
     pub(super) fn observe(&mut self, now: Instant, open: &[(&str, WriteAccess)], closed: &[(&str, i64)]) {
+        // Find the time of the newest version of each closed file. Numbered saves count as versions of one file.
         let mut newest: BTreeMap<String, i64> = BTreeMap::new();
         for &(path, modified) in closed.iter().filter(|(path, _)| !is_status_name(path)) {
             let key = if looks_like_save(path) { strip_digits(path) } else { path.to_owned() };
             newest.entry(key).and_modify(|time| *time = modified.max(*time)).or_insert(modified);
         }
+
+        // A candidate must have been open at every check, and must not be named like a save.
         let open = open.iter().filter(|(path, _)| !looks_like_save(path));
         let open: BTreeMap<String, WriteAccess> =
             open.map(|(path, access)| (strip_digits(path), *access)).collect();
         self.candidates.retain(|pattern, _| open.contains_key(pattern));
+
+        // It is a stream once it has been open for long, while one other file has been saved several times.
         for (pattern, access) in open {
             let stream = self
                 .candidates

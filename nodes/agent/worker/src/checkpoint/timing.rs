@@ -45,13 +45,16 @@ impl SaveTimer {
             if !stamp.is_file() || before == Some(stamp) {
                 continue;
             }
+
             // An overwritten file keeps its birth time, so date its write from the first observed change instead.
-            let born = || {
+            let is_new = before.is_none_or(|before| before.inode != stamp.inode);
+            let find_birth = || {
                 let time = fs::symlink_metadata(resolve(path)).ok()?.created().ok()?;
-                let is_new = before.is_none_or(|before| before.inode != stamp.inode);
-                Some(time.duration_since(UNIX_EPOCH).ok().filter(|_| is_new)?.as_micros() as u64)
+                let micros = time.duration_since(UNIX_EPOCH).ok()?.as_micros() as u64;
+                is_new.then_some(micros)
             };
-            self.started_at.insert(path.clone(), known.remove(path).or_else(born).unwrap_or(modified(stamp)));
+            let started = known.remove(path).or_else(find_birth).unwrap_or(modified(stamp));
+            self.started_at.insert(path.clone(), started);
             self.last_write = self.last_write.max(WallMicros(modified(stamp)));
         }
     }
@@ -67,6 +70,8 @@ impl SaveTimer {
             .map(|(path, started)| (started, modified(&saved[&path])))
             .collect();
         writes.sort_unstable();
+
+        // Writes that overlap or follow each other closely are one save, and their common time counts once.
         for (started, ended) in writes {
             if started > self.counted_to + GAP_MICROS {
                 times.count += 1;

@@ -63,19 +63,19 @@ pub(crate) fn store_while_running(
         let mut is_restarting = false;
         loop {
             let mut saver = attempt.saver.lock().await;
-            if ended.try_recv() != Err(oneshot::error::TryRecvError::Empty) {
+            if has_ended(&mut ended) {
                 return;
             }
+
+            // Take a snapshot if one is due, and store it. A session's files are copied instead.
             let mut turn = SaverTurn::new(&preparer, fence, &mut saver, &*announce);
             let started = Instant::now();
             let requests = std::mem::take(&mut *locked(&attempt.copy_requests));
             let pass = if requests.is_empty() { MirrorPass::Periodic } else { MirrorPass::Requested };
-            let looked = match turn.with(move |saver| saver.capture_running(command)).await {
+            let result = match turn.with(move |saver| saver.capture_running(command)).await {
                 // Discard this save if the command has exited: that may have closed a half-written file, which the
                 // final save handles better.
-                Ok(Some(new))
-                    if !new.is_declared() && ended.try_recv() != Err(oneshot::error::TryRecvError::Empty) =>
-                {
+                Ok(Some(new)) if !new.is_declared() && has_ended(&mut ended) => {
                     let _has_panicked = spawn_blocking(move || drop(new)).await;
                     return;
                 }
@@ -86,23 +86,36 @@ pub(crate) fn store_while_running(
                 Ok(None) => turn.resend_missing().await,
                 Err(error) => Err(error),
             };
-            turn.answer(requests, looked.as_ref().err()).await;
+
+            turn.answer(requests, result.as_ref().err()).await;
             turn.watch_limit(&mut limit_asked).await;
+
+            // Ask only once for the restart of a program that is repeating its work.
             if !is_restarting
                 && turn.saver.as_ref().is_some_and(|saver| saver.restored.are_only_appended_to())
             {
                 is_restarting = true;
                 announce(CheckpointNews::NeedsCleanStart);
             }
-            let pause = looked.map_or_else(|error| turn.report_failure(&error, started), |()| Duration::ZERO);
+
+            let pause = match result {
+                Ok(()) => Duration::ZERO,
+                Err(error) => turn.report_failure(&error, started),
+            };
             drop(saver);
             sleep(pause).await;
+
             // Align checks to whole seconds, so that all instances see the same save even if there are several per
             // second.
             let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
             sleep(Duration::from_nanos((1_000_000_000 - now.subsec_nanos()).into())).await;
         }
     }
+}
+
+/// Returns `true` if the command has ended, which `ended` shows by no longer being pending.
+fn has_ended(ended: &mut oneshot::Receiver<()>) -> bool {
+    ended.try_recv() != Err(oneshot::error::TryRecvError::Empty)
 }
 
 pub(super) type MakeSave =
@@ -124,6 +137,7 @@ impl<'a> SaverTurn<'a> {
     async fn watch_limit(&mut self, asked: &mut Option<Instant>) {
         let Some(saver) = self.saver.as_ref() else { return };
         let assignment = saver.attempt.assignment.clone();
+
         if saver.excess.is_none() {
             if asked.take().is_some() {
                 withdraw_excess(self.preparer, &assignment);
@@ -139,9 +153,11 @@ impl<'a> SaverTurn<'a> {
         self.update_limit().await;
         let excess = self.with(|saver| Ok(saver.list()?.excess)).await;
         let (Ok(Some(excess)), Some(saver)) = (excess, self.saver.as_ref()) else { return };
+
         let text = excess.describe(&assignment.run);
         report_excess(self.preparer, &assignment, &text);
-        if asked.replace(Instant::now()).is_none() {
+        let is_first_report = asked.replace(Instant::now()).is_none();
+        if is_first_report {
             saver.log(&text);
         }
     }
@@ -249,6 +265,7 @@ impl<'a> SaverTurn<'a> {
         self.store(Box::new(move |saver| saver.make_save(pending, None))).await
     }
 
+    /// Makes a save with `make`, sends it, and reports it to the leader.
     pub(super) async fn store(&mut self, make: MakeSave) -> Result<(), CheckpointError> {
         let mut saver = self.take_saver().await?;
         if !saver.ledger.record.is_session {
@@ -260,6 +277,7 @@ impl<'a> SaverTurn<'a> {
         let Some(new) = self.with(make).await?.map(Arc::new) else { return self.resend_missing().await };
         self.publish(true);
         let sent = self.send(&new).await;
+
         // Drop the save on another thread even after a failure: deleting the last links to large files takes time.
         let commit = move |saver: &mut CheckpointSaver| {
             sent?;
@@ -272,26 +290,28 @@ impl<'a> SaverTurn<'a> {
             Ok(())
         };
         self.with(commit).await?;
+
         // A save counts only if the leader also has the files that earlier saves have stored.
         self.resend_missing().await?;
         let Some(saver) = self.saver.as_mut() else { return Ok(()) };
         if let Some(news) = saver.ledger.describe_record() {
             (self.announce)(news);
         }
+
+        // Old contents leave the datastore only once the controllers have acknowledged a record that does not need them.
         let content = saver.ledger.content;
         let Some(datastore) = &mut saver.ledger.datastore else { return Ok(()) };
         let is_kept = timeout(ACKNOWLEDGE_WITHIN, self.kept.wait_for(|kept| *kept == content)).await.is_ok();
         if is_kept
             && let Err(error) = datastore.delete_unused(self.preparer, self.fence, &saver.ledger.record).await
         {
-            saver.warn_once(
-                "deleting",
-                Note::detail(format!("old checkpoints stay in the datastore: {error}")),
-            );
+            let text = format!("old checkpoints stay in the datastore: {error}");
+            saver.warn_once("deleting", Note::detail(text));
         }
         Ok(())
     }
 
+    /// Uploads the contents of `new`. If one of its files has been overwritten, that is the error.
     async fn send(&self, new: &Arc<NewSave>) -> Result<(), CheckpointError> {
         check(new).await?;
         if let (Some(datastore), Some(objects)) = (&new.ledger.datastore, &new.objects) {
@@ -300,6 +320,7 @@ impl<'a> SaverTurn<'a> {
             // digest.
             check(new).await.and(sent)?;
         }
+
         // Keep checking during the upload: the controllers refuse an overwritten file, and the upload would retry it in vain.
         let mut sending = std::pin::pin!(self.preparer.remote.put(&new.contents));
         loop {

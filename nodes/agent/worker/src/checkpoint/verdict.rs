@@ -102,6 +102,8 @@ impl CheckpointSaver {
             CommandState::Running { waited } => waited,
             CommandState::Ended(_) => 0,
         };
+
+        // Show the watch what the program has written. It tells when the last whole save was finished, if it knows.
         let (mut outline, logs) = self.outline(&snapshot, status);
         for path in logs {
             self.ledger.watch.note_log(path, snapshot.stamps[path].modified);
@@ -111,6 +113,7 @@ impl CheckpointSaver {
         let context = WatchContext { rank: rank(&self.attempt.assignment), checked, is_at_rest };
         let stop_point = self.ledger.watch.observe(&outline, context);
 
+        // Ask whether the snapshot may mix two saves. That can change the outline's status.
         let is_declared = matches!(outline.status, SaveStatus::Declared(_));
         let doubt = match command {
             CommandState::Running { .. } => {
@@ -127,23 +130,25 @@ impl CheckpointSaver {
 
         let record = &self.ledger.record;
         let mut mark = record.find_new_mark(&outline, checked);
-        if let Some(mark) = mark.as_mut().filter(|_| is_declared) {
+        if is_declared && let Some(mark) = &mut mark {
             mark.declared = self.declared_at;
         }
+
+        // Decide what the scheduler is told.
         let finished = if is_declared { self.declared_at } else { stop_point };
-        let progress = match (finished, &mark) {
-            _ if self.would_lose_by_stopping(&snapshot, is_declared) => SaveProgress::None,
-            (Some(finished), _) => {
-                // A program may give its files older times, but they were not there at the last check.
-                let is_new = snapshot.files.values().any(|file| file.stamp.modified == finished);
-                let finished = if is_new || is_declared { finished.max(checked - waited) } else { finished };
-                let age = Millis(measure_age(finished).unwrap_or_default().as_millis() as u64);
-                SaveProgress::StopPoint(age.since(CAPTURE_DELAY))
-            }
-            (None, Some(mark)) if is_at_rest && doubt.is_none() && record.is_progress(mark) => {
-                SaveProgress::Unproven
-            }
-            (None, _) => SaveProgress::None,
+        let progress = if self.would_lose_by_stopping(&snapshot, is_declared) {
+            SaveProgress::None
+        } else if let Some(finished) = finished {
+            // A program may give its files older times, but they were not there at the last check.
+            let is_new = snapshot.files.values().any(|file| file.stamp.modified == finished);
+            let finished = if is_new || is_declared { finished.max(checked - waited) } else { finished };
+            let age = Millis(measure_age(finished).unwrap_or_default().as_millis() as u64);
+            SaveProgress::StopPoint(age.since(CAPTURE_DELAY))
+        } else if is_at_rest && doubt.is_none() && mark.as_ref().is_some_and(|mark| record.is_progress(mark))
+        {
+            SaveProgress::Unproven
+        } else {
+            SaveProgress::None
         };
         PendingSnapshot { snapshot, status: outline.status, mark, progress, doubt }
     }
@@ -152,7 +157,7 @@ impl CheckpointSaver {
     /// does not load its saves.
     fn would_lose_by_stopping(&self, snapshot: &Snapshot, is_declared: bool) -> bool {
         self.ledger.has_ignored_save
-            || !is_declared && self.restored.has_unread_save()
+            || (!is_declared && self.restored.has_unread_save())
             || snapshot.stamps.values().any(|stamp| stamp.kind == StampKind::Omitted)
     }
 
@@ -162,6 +167,7 @@ impl CheckpointSaver {
             let was_killed = matches!(ending.end, End::Signaled { .. } | End::System { .. });
             return if was_killed { ProgramFate::Interrupted } else { ProgramFate::Finished };
         };
+
         // A program that writes after the notice, and ends in time, has saved what it needs.
         let has_responded = self.ledger.watch.find_unfinished_write() > Some(notice.written);
         let deadline = notice.written.saturating_add(notice.seconds.saturating_mul(SECOND));

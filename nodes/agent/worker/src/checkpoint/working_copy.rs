@@ -38,6 +38,8 @@ impl WorkingCopy {
         for path in &changes.deleted {
             add(path, FileStamp::without_file(StampKind::Deleted));
         }
+
+        // The snapshot names what it leaves out: because of the limit, or because it was lost.
         let excess = changes.excess.iter().flat_map(|excess| &excess.parts).map(|(path, _)| path);
         let lost = changes.lost.iter().map(|(path, _)| path);
         for path in missing.iter().chain(excess).chain(lost) {
@@ -45,6 +47,7 @@ impl WorkingCopy {
                 add(path, FileStamp::without_file(StampKind::Omitted));
             }
         }
+
         for entry in &changes.written {
             // A file that cannot be read must not keep the others from being stored.
             let stamp = match FileStamp::from_metadata(&work.join(&entry.path), &entry.found) {
@@ -54,6 +57,7 @@ impl WorkingCopy {
             };
             add(&entry.path, stamp);
         }
+
         listing.excess = changes.excess;
         Ok(())
     }

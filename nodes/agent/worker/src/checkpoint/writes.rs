@@ -116,25 +116,25 @@ impl WriteWatch {
         changed: &[ChangedFile<'_>],
         open: &BTreeMap<u64, WriteAccess>,
     ) -> WriteVerdict {
-        let states: Vec<_> =
-            changed.iter().map(|file| (file.path, open.contains_key(&file.stamp.inode))).collect();
-        self.roles.retain(|path, _| {
-            self.streams.find_role(path).is_none() || states.iter().all(|(other, _)| other != path)
-        });
-        self.streams.forget_closed(&states);
-        let (mut unfinished, mut closed) = (Vec::new(), Vec::new());
+        self.review_streams(changed, open);
         self.recognise_state(changed);
+
+        // Update the role of each file, and find the files of a save that are still open or truncated.
         let is_saving = self.is_saving(changed);
+        let mut unfinished = Vec::new();
+        let mut closed = Vec::new();
         for file in changed {
             let access = open.get(&file.stamp.inode).copied();
             let is_unrelated = is_saving && !may_belong_to_save(file.path);
             if SavedRole::of(file.path) == SavedRole::State {
+                // An open file that has nothing to do with the present save counts as a log, unless it is known as something else.
                 let as_log = (is_unrelated && access.is_some()).then_some(SavedRole::Log);
                 match self.find_role(file, access).or(as_log) {
                     Some(role) => self.roles.insert(file.path.to_owned(), role),
                     None => self.roles.remove(file.path),
                 };
             }
+
             if is_unrelated || self.role(file.path) != SavedRole::State {
                 continue;
             }
@@ -144,27 +144,52 @@ impl WriteWatch {
                 closed.push((file.path, file.stamp.modified));
             }
         }
-        let written: Vec<_> =
+
+        // A file that stays open while others are saved again and again becomes a stream.
+        let still_open: Vec<_> =
             unfinished.iter().filter_map(|(file, access)| Some((file.path, (*access)?))).collect();
-        self.streams.observe(Instant::now(), &written, &closed);
-        let Some((first, _)) = unfinished.first() else {
-            self.awaited = None;
-            return WriteVerdict::AtRest;
-        };
-        let before = self.awaited.take();
-        let since = before.as_ref().map_or_else(Instant::now, |before| before.since);
-        let has_stayed_open =
-            |path: &str| before.as_ref().is_none_or(|before| before.open.contains_key(path));
-        let open: BTreeMap<_, _> = unfinished
-            .iter()
-            .filter(|(file, _)| has_stayed_open(file.path))
-            .filter_map(|(file, access)| Some((file.path.to_owned(), (file.stamp.clone(), (*access)?))))
-            .collect();
+        self.streams.observe(Instant::now(), &still_open, &closed);
+
         let written_mib: u64 = changed.iter().map(|file| file.stamp.size >> 20).sum();
+        self.wait_for(&unfinished, written_mib)
+    }
+
+    /// Drops the roles that `changed` files have as streams, so that they are found anew, and forgets the streams that have
+    /// been closed.
+    fn review_streams(&mut self, changed: &[ChangedFile<'_>], open: &BTreeMap<u64, WriteAccess>) {
+        let states: Vec<_> =
+            changed.iter().map(|file| (file.path, open.contains_key(&file.stamp.inode))).collect();
+        self.roles.retain(|path, _| {
+            self.streams.find_role(path).is_none() || states.iter().all(|(other, _)| other != path)
+        });
+        self.streams.forget_closed(&states);
+    }
+
+    /// Begins, continues or ends the wait for the `unfinished` files of a save. Each comes with how it is open, if it is.
+    fn wait_for(
+        &mut self,
+        unfinished: &[(&ChangedFile<'_>, Option<WriteAccess>)],
+        written_mib: u64,
+    ) -> WriteVerdict {
+        let before = self.awaited.take();
+        let Some((first, _)) = unfinished.first() else { return WriteVerdict::AtRest };
+        let since = before.as_ref().map_or_else(Instant::now, |before| before.since);
+
+        // Find the files that have been open at every check since the wait began.
+        let mut open = BTreeMap::new();
+        for (file, access) in unfinished {
+            if let Some(access) = access
+                && before.as_ref().is_none_or(|before| before.open.contains_key(file.path))
+            {
+                open.insert(file.path.to_owned(), (file.stamp.clone(), *access));
+            }
+        }
+
         if since.elapsed() < MAX_WAIT.min(MIN_WAIT + Duration::from_secs(written_mib)) {
             self.awaited = Some(AwaitedSave { since, open, path: first.path.to_owned() });
             return WriteVerdict::InProgress;
         }
+
         // No save keeps a file open this long, so reclassify these files as databases or logs, which do not delay the
         // next save.
         self.roles.extend(open.into_iter().map(|(path, (_, access))| (path, access.to_lasting_role())));
@@ -181,6 +206,7 @@ impl WriteWatch {
         }
     }
 
+    /// Returns the role that the content or the use of `file` shows, or `None` if it is state, as its name suggests.
     fn find_role(&self, file: &ChangedFile<'_>, access: Option<WriteAccess>) -> Option<SavedRole> {
         if is_sqlite(&file.place) {
             return Some(SavedRole::Database);
@@ -188,6 +214,7 @@ impl WriteWatch {
         if let Some(role) = self.streams.find_role(file.path) {
             return Some(role);
         }
+
         let known = self.roles.get(file.path).copied();
         let Some(access) = access else {
             // Keep treating a closed log as a log: programs close their logs before they exit, and the next attempt
@@ -197,11 +224,12 @@ impl WriteWatch {
                 .is_some_and(|stored| stored.inode == file.stamp.inode && stored.size < file.stamp.size);
             return known.filter(|role| *role == SavedRole::Log && has_grown);
         };
+
         let name = file.path.rsplit('/').next().unwrap_or_default();
         // Text counts as a log only in a new file. Text that replaces a stored file is more likely a table.
         let is_log = access == WriteAccess::Append
             || name.split('.').any(|part| part == "log")
-            || file.stored.is_none() && ends_with_line(&file.place);
+            || (file.stored.is_none() && ends_with_line(&file.place));
         known.or(is_log.then_some(SavedRole::Log))
     }
 
@@ -217,22 +245,30 @@ impl WriteWatch {
         self.recognise_state(changed);
         let databases = changed.iter().filter(|file| is_sqlite(&file.place));
         self.roles.extend(databases.map(|file| (file.path.to_owned(), SavedRole::Database)));
+
         let was_killed = matches!(ending.end, End::Signaled { .. } | End::System { .. });
         let late = ending.ended.0.cast_signed().saturating_mul(1000) - LATE_NANOS;
         let is_cut = |file: &&ChangedFile<'_>| {
+            // A file that has just shrunk was being written anew. That was cut short if the command was killed, or if the file
+            // is still empty and the command did not return by itself.
             let FileStamp { inode, size, modified, .. } = *file.stamp;
             let has_just_shrunk = modified >= late
                 && file.stored.is_some_and(|stored| stored.inode == inode && stored.size > size);
+            let was_being_rewritten = has_just_shrunk && (was_killed || (size == 0 && !ending.returned));
+
+            // A file that was open at the last check, and has not changed since, was still open at the end.
             let open = self.awaited.as_ref().and_then(|awaited| awaited.open.get(file.path));
+            let was_still_open = open.is_some_and(|(stamp, _)| stamp == file.stamp);
+
             match self.role(file.path) {
                 SavedRole::Database | SavedRole::Output => false,
-                SavedRole::State if is_truncated(file) => true,
-                SavedRole::State if was_killed && open.is_some_and(|(stamp, _)| stamp == file.stamp) => true,
-                SavedRole::State | SavedRole::Log => {
-                    has_just_shrunk && (was_killed || size == 0 && !ending.returned)
+                SavedRole::State => {
+                    is_truncated(file) || (was_killed && was_still_open) || was_being_rewritten
                 }
+                SavedRole::Log => was_being_rewritten,
             }
         };
+
         let is_saving = self.is_saving(changed);
         changed
             .iter()

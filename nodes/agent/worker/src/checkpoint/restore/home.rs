@@ -25,6 +25,8 @@ impl FetchedCheckpoint {
         let answer = tokio::time::timeout(MAX_WAIT, request).await.map_err(no_answer)?;
         let answer =
             answer.map_err(|error| End::CannotStart { reason: format!("cannot open the home: {error}") })?;
+
+        // Without a tree, the session works in the home directory of its Unix user, and nothing is stored.
         let Some(tree) = answer["tree"].as_str() else {
             self.ledger.record.is_session = false;
             self.uses_unix_home = true;
@@ -33,11 +35,13 @@ impl FetchedCheckpoint {
 
         let read = async { read_record(preparer, tree.parse().map_err(io::Error::other)?, OTHER_RUN).await };
         let home = read.await.map_err(|error| classify_error("cannot fetch the home", &error))?;
+
         self.ledger.record.earlier = home.saves;
         self.ledger.record.home_fence = Some(assignment.fence.0);
         self.ledger.home_limit = answer["limit_bytes"].as_u64();
         let notes = answer["notes"].as_array().into_iter().flatten();
         self.notes.extend(notes.filter_map(|note| note.as_str()).map(Note::detail));
+
         self.fetch_contents(preparer, assignment)
             .await
             .map_err(|error| classify_error("cannot fetch the home", &error))

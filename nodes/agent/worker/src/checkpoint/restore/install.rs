@@ -66,6 +66,8 @@ impl FetchedCheckpoint {
             || ledger.datastore.is_some()
             || ledger.record.keep.is_some()
             || ledger.origin.is_some();
+
+        // A first attempt that needs no files gets empty directories that are at the stable path already.
         let needs_files = record.has_code_files || job.spec.tidegate.prepare.is_some() || has_image;
         let is_plain = assignment.attempt == 1 && assignment.gang.is_none() && account.is_none();
         if !needs_ledger
@@ -76,6 +78,7 @@ impl FetchedCheckpoint {
             return Ok(place);
         }
 
+        // Make the checkpoint directory, and restore the files.
         if let Some(path) = in_project {
             project_directory::create(folder, path)?;
             if let Some(shared) = &self.shared {
@@ -84,6 +87,7 @@ impl FetchedCheckpoint {
         } else if !is_session {
             make(&folder.checkpoint_beside_work()).map_err(in_folder)?;
         }
+
         if let Some((save, cache)) = &restored {
             self.write_files(save, cache, &record.outputs, &ledger, folder, account)?;
             self.note_restored_files(preparer, save, &mut ledger, record, folder).map_err(in_folder)?;
@@ -92,6 +96,7 @@ impl FetchedCheckpoint {
             ledger.write(folder).map_err(in_folder)?;
         }
 
+        // A session may work in a directory that is not the attempt's. All other directories move to the stable path.
         let elsewhere = self.find_unix_home(account).map_err(in_folder)?.or_else(|| self.shared.clone());
         Ok(match elsewhere {
             Some(directory) if is_session && has_image => {
@@ -118,12 +123,15 @@ impl FetchedCheckpoint {
         folder: &AttemptFolder,
     ) -> io::Result<()> {
         let assignment = &record.assignment;
+
+        // The files of a session are only copied, so it does not matter what its programs do with them.
         if !ledger.record.is_session {
             let rules = WorkdirRules::new(record, folder.read_code_files()?);
             ledger.working_copy = Some(Arc::new(WorkingCopy::new(rules)));
             let usage = if ledger.is_shared { FileUse::Unknown } else { FileUse::Untouched };
             ledger.watch = SaveWatch::resume(&ledger.record.earlier[0], rank(assignment), usage);
             note_files_of_others(save, assignment, folder)?;
+
             let start = match self.resumed_save {
                 Some(_) => RestoredStart::ToldToResume,
                 None if self.is_repetition => RestoredStart::Repetition,
@@ -132,7 +140,9 @@ impl FetchedCheckpoint {
             let watched = RestoredWatch::watch(save, ledger, folder, assignment, start)?;
             *locked(&preparer.checkpoints.attempt(assignment.fence).restored) = watched;
         }
+
         stamp_restored_files(ledger, folder, &record.outputs)?;
+
         // A save outside the checkpoint directory has no mark, but the work before it is kept too.
         if self.resumed_save.is_some()
             && ledger.times.resumed_from.0 == 0
@@ -140,12 +150,14 @@ impl FetchedCheckpoint {
         {
             ledger.times.resumed_from = WallMicros(found.modified.max(0).cast_unsigned() / 1000);
         }
+
         if self.is_borrowed {
             ledger.stamps.clear();
         }
         Ok(())
     }
 
+    /// Writes the files of `save` into the named outputs, the working directory and the checkpoint directory.
     fn write_files(
         &self,
         save: &CheckpointSave,
@@ -159,6 +171,8 @@ impl FetchedCheckpoint {
         let damaged = |error: TreeError| classify_error("the checkpoint is damaged", &error.into());
         let work = folder.work();
         remove_deleted(&save.deleted, &work).map_err(in_folder)?;
+
+        // Each part is a tree with the times of its files, and the directory that it goes to.
         let mut parts = Vec::from_iter(outputs.iter().map(|name| (save.output(name), folder.output(name))));
         parts.push((save.working_copy_tree(), work.clone()));
         let directory = ledger.directory(folder);
@@ -171,6 +185,7 @@ impl FetchedCheckpoint {
         let mut written = Vec::new();
         for (part, place) in parts {
             let (tree, times) = part.map_err(damaged)?;
+
             // The restored working directory must not have removed the checkpoint directory, or put a link on the way.
             if place == directory
                 && let Some(path) = &ledger.project_directory
@@ -178,8 +193,14 @@ impl FetchedCheckpoint {
                 project_directory::create(folder, path)?;
                 project_directory::clear(&directory).map_err(in_folder)?;
             }
+
             remove_replaced_files(&tree, &place).map_err(in_folder)?;
-            let is_downloaded = |entry: &TreeEntry| matches!(&entry.kind, TreeKind::File { digest, .. } if objects.contains_key(digest));
+
+            // The contents are either in the node's cache, or have been downloaded from the datastore.
+            let is_downloaded = |entry: &TreeEntry| match &entry.kind {
+                TreeKind::File { digest, .. } => objects.contains_key(digest),
+                _ => false,
+            };
             let (downloaded, cached): (Vec<_>, Vec<_>) =
                 tree.entries().iter().cloned().partition(is_downloaded);
             write_tree(&FolderTree::new(cached).map_err(damaged)?, &place, cache, FileMode::Copy)?;
@@ -201,6 +222,7 @@ impl FetchedCheckpoint {
                     }
                     session::restore_modes(save, &tree, &place)?;
                 }
+
                 // Change the owner first, because doing so later would disturb the order of the files' ctimes.
                 if let Some(account) = account {
                     give(&place, &account.as_file_user())?;
@@ -209,6 +231,7 @@ impl FetchedCheckpoint {
             };
             complete().map_err(in_folder)?;
         }
+
         restore_outside_links(save, outputs, folder).map_err(in_folder)
     }
 
@@ -241,19 +264,25 @@ fn stamp_restored_files(
 ) -> io::Result<()> {
     let mut stamps = DirectoryListing::read(folder, ledger)?.stamps;
     stamps.append(&mut list_outputs(folder, outputs)?);
+
+    // The attempt resumes from the time of its save's mark, or else from that of its newest file.
     let writes = WriteWatch::continue_from(&ledger.record);
     ledger.times =
         timing::at_start(writes.select_in_directory(&stamps, &[SavedRole::State, SavedRole::Database]));
     if let Some(mark) = ledger.record.earlier.first().and_then(|save| save.mark.as_ref()) {
         ledger.times.resumed_from = WallMicros(mark.written.max(0).cast_unsigned() / 1000);
     }
+
+    // Keep only the stamps of files that need not be stored again.
     let entries = ledger.record.all().take(1).flat_map(|save| &save.entries);
     let entries: BTreeMap<&String, _> = entries.map(|entry| (&entry.path, entry)).collect();
     let is_stored = |path: &String, stamp: &mut FileStamp| {
         let Some(entry) = entries.get(path) else { return !ledger.is_shared };
+
         // Files that belong to another run must be stored again as this run's own.
         let located = ledger.datastore.as_ref().zip(entry.object.as_ref());
         let is_foreign = located.is_some_and(|(datastore, object)| datastore.is_foreign(object));
+
         // A shared directory may have changed since it was last recorded.
         let is_outdated = ledger.is_shared && entry.is_in_directory() && entry.modified != stamp.modified;
         !is_foreign && !is_outdated
@@ -318,6 +347,8 @@ fn restore_outside_links(
 ) -> io::Result<()> {
     for entry in &save.entries {
         let TreeKind::Symlink { target } = &entry.kind else { continue };
+
+        // Split the path into the directory that has the link, and the link's path in it.
         let (root, path) = match entry.path.splitn(3, '/').collect::<Vec<_>>()[..] {
             [OUTPUTS, name, path] if outputs.iter().any(|output| output == name) => {
                 (folder.output(name), path)
@@ -325,6 +356,8 @@ fn restore_outside_links(
             _ if let Some(path) = entry.path.strip_prefix(WORKING_COPY) => (folder.work(), path),
             _ => continue,
         };
+
+        // The tree has already made the links that stay inside.
         let target =
             target.strip_prefix(ATTEMPT_FILES).map_or(target.into(), |inside| folder.files().join(inside));
         if is_reachable(&root, path) && !fs::read_link(root.join(path)).is_ok_and(|found| found == target) {
@@ -346,7 +379,8 @@ fn note_files_of_others(
     }
     // The first instance takes over the files of the run that this one continues, and those of departed ranks.
     let rank = rank(assignment);
-    let is_own = |writer: u32| writer == rank || rank == 0 && writer == OTHER_RUN;
+    let is_own = |writer: u32| writer == rank || (rank == 0 && writer == OTHER_RUN);
+
     let mut files = CodeFiles::default();
     for entry in save.entries.iter().filter(|entry| !is_own(entry.writer) && entry.kind != TreeKind::Dir) {
         let Some(path) = entry.path.strip_prefix(WORKING_COPY) else { continue };

@@ -224,7 +224,7 @@ impl RunWorkdir {
     /// checkpoint, and how they fit together.
     pub async fn describe(self, app: &Services) -> ReconcileResult<DescribedWorkdir> {
         let WorkdirChanges { written, deleted, unlisted_deletions } = &self.changes;
-        // Clients fetch no tree without entries.
+        // An empty tree need not be stored, because clients fetch a tree only if it has entries.
         let is_empty = written.entries().is_empty();
         let tree = if is_empty { written.digest() } else { self.store_tree(app, written).await? };
         let default = OutputView {
