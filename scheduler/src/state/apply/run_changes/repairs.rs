@@ -164,6 +164,9 @@ impl State {
         if submit.settings.selects_machines() {
             self.check_pool_has_labels(run.workspace, &submit)?;
         }
+        if pool != run.pool {
+            self.check_build_tools(pool, &submit)?;
+        }
 
         // The run must not count against the limits on queued runs twice.
         let mut without = self.fork();
