@@ -213,12 +213,12 @@ lint-embedded:
 prices: ## generate: Refresh the built-in prices from Azure's and EC2's price services (AWS_PROFILE=... names the keys)
 	cargo run --package tidegate-cloud --example refresh_prices -- nodes/control/provider/catalogue $(or $(AWS_PROFILE),default)
 
-reference: $(TOOLS)/nextest ## generate: Generate docs/reference again, after a change of a key, setting or variable
-	WRITE_REFERENCE=1 $(NEXTEST_RUN) the_reference_documents_
+reference: $(TOOLS)/nextest ## generate: Generate the pages of keys, settings and variables for the site: target/reference
+	REFERENCE_DIR=$(abspath $(TARGET))/reference cargo nextest run $(DAILY) --test tidy the_reference_documents_
 
-docs: $(TOOLS)/bin/mdbook $(if $(NAMED_PROGRAM),,program) ## generate: Build the manual as a static site with search: target/site/index.html (PROGRAM=... saves the build)
+docs: $(TOOLS)/bin/mdbook reference $(if $(NAMED_PROGRAM),,program) ## generate: Build the manual as a static site with search: target/site/index.html (PROGRAM=... saves the program's build)
 	.ci/needs python
-	python3 packaging/docs.py $(TARGET)/site $(or $(NAMED_PROGRAM),$(TARGET)/debug/tidegate)
+	python3 packaging/docs.py $(TARGET)/site $(or $(NAMED_PROGRAM),$(TARGET)/debug/tidegate) $(TARGET)/reference
 
 $(TOOLS)/bin/mdbook:
 	mkdir -p $(TOOLS)/bin

@@ -1,8 +1,9 @@
-"""Builds the manual as a static site with mdBook: `docs.py DIRECTORY PROGRAM`.
+"""Builds the manual as a static site with mdBook: `docs.py DIRECTORY PROGRAM REFERENCE`.
 
 The site has the layout of the repository, so that the same relative links work in both. Its table of contents follows
 the index, docs/README.md. For language models, it also has each page as Markdown, and lists these in llms.txt.
-The page of commands gets the help of each command from the program.
+The page of commands gets the help of each command from the program. The pages in REFERENCE, which `make reference`
+writes, replace their namesakes in docs/reference.
 """
 
 import os
@@ -198,7 +199,7 @@ def check_links_to_commands(pages: list[Path], commands: str) -> None:
                 sys.exit(f"{page.relative_to(ROOT)} links to #{anchor}, but the program has no such command")
 
 
-def build(site: Path, program: str) -> None:
+def build(site: Path, program: str, reference: Path) -> None:
     contents = read_sections()
     pages = [page for section in contents.values() for page in section]
     commands = COMMANDS.read_text() + format_help(program, [])
@@ -210,6 +211,7 @@ def build(site: Path, program: str) -> None:
             copy.parent.mkdir(parents=True, exist_ok=True)
             shutil.copy(file, copy)
         (source / COMMANDS.relative_to(ROOT)).write_text(commands)
+        shutil.copytree(reference, source / "docs/reference", dirs_exist_ok=True)
         (source / "SUMMARY.md").write_text(format_summary(contents))
         Path(book, "book.toml").write_text(SETTINGS + format_redirects())
         subprocess.run(["mdbook", "build", "--dest-dir", site, book], check=True)
@@ -219,4 +221,4 @@ def build(site: Path, program: str) -> None:
 
 
 if __name__ == "__main__":
-    build(Path(sys.argv[1]).resolve(), sys.argv[2])
+    build(Path(sys.argv[1]).resolve(), sys.argv[2], Path(sys.argv[3]))

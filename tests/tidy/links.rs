@@ -4,7 +4,7 @@ use std::{fs, path::Path};
 
 use crate::{
     documents::prose,
-    refuse,
+    reference, refuse,
     tree::{self, File},
 };
 
@@ -29,17 +29,23 @@ fn leads_somewhere(from: &Path, target: &str) -> bool {
     if wanted.is_empty() || is_command {
         return path.exists();
     }
-    let Ok(text) = fs::read_to_string(path) else { return false };
-    let page = File { path: name.to_owned(), text };
-    prose(&page).into_iter().any(|line| line.starts_with('#') && anchor(line) == wanted)
+    let Ok(path) = path.canonicalize() else { return false };
+    let has_heading =
+        |page: &File| prose(page).iter().any(|line| line.starts_with('#') && anchor(line) == wanted);
+    match reference::PAGES.iter().find(|page| path.ends_with(&page.path)) {
+        Some(generated) => has_heading(generated),
+        None => {
+            fs::read_to_string(&path).is_ok_and(|text| has_heading(&File { path: name.to_owned(), text }))
+        }
+    }
 }
 
 #[test]
 fn links_in_documents_lead_to_files_and_headings() {
     let mut offenders = Vec::new();
-    for file in tree::files(".md") {
+    for file in tree::files(".md").iter().chain(reference::PAGES.iter()) {
         let from = tree::root().join(&file.path);
-        let broken = targets(&file).into_iter().filter(|target| !leads_somewhere(&from, target));
+        let broken = targets(file).into_iter().filter(|target| !leads_somewhere(&from, target));
         offenders.extend(broken.map(|target| format!("{}: {target}", file.path)));
     }
     refuse("a link leads to an existing file and heading", "Correct the link.", &offenders);

@@ -1,21 +1,33 @@
-//! Generates the manual's tables in `docs/reference` from the source.
+//! Generates the manual's tables of keys, settings and variables from the source. Only the site has them.
 
 mod job_keys;
 mod keys;
 mod settings;
 
-use crate::tree;
+use std::{fs, path::Path, sync::LazyLock};
 
-const VARIABLES_MARKER: &str =
-    "<!-- `make reference` generates the rest of this page from nodes/common/os/src/env_vars.rs -->";
+use crate::tree::{self, File};
 
-#[test]
-fn the_reference_documents_every_environment_variable() {
-    let source = &tree::files("nodes/common/os/src/env_vars.rs")[0].text;
+/// The pages that have generated parts, as the site shows them.
+pub(crate) static PAGES: LazyLock<[File; 4]> = LazyLock::new(|| {
+    [
+        complete("job-files.md", job_keys::with_tables),
+        complete("keys.md", keys::with_tables),
+        complete("settings.md", settings::with_tables),
+        complete("variables.md", with_variables),
+    ]
+});
+
+fn complete(name: &str, generate: fn(&str) -> String) -> File {
+    let path = format!("docs/reference/{name}");
+    let written = fs::read_to_string(tree::root().join(&path)).unwrap();
+    File { path, text: generate(&written) }
+}
+
+fn with_variables(written: &str) -> String {
+    let source = fs::read_to_string(tree::root().join("nodes/common/os/src/env_vars.rs")).unwrap();
     let list = source.split("\nnames! {").nth(1).and_then(|rest| rest.split("\n}").next()).unwrap();
-    let current = &tree::files("docs/reference/variables.md")[0].text;
-    let (written, _) = current.split_once(VARIABLES_MARKER).expect("the page marks its generated part");
-    let mut page = format!("{written}{VARIABLES_MARKER}\n| Variable | Meaning |\n|---|---|\n");
+    let mut page = format!("{written}\n| Variable | Meaning |\n|---|---|\n");
     for entry in list.split("/// ").skip(1).filter(|entry| !entry.starts_with("Internal")) {
         let (meaning, names) = entry.split_once('\n').unwrap();
         let names: Vec<&str> =
@@ -26,13 +38,19 @@ fn the_reference_documents_every_environment_variable() {
             page += &format!("| `{}` | {meaning} |\n", names.join("`, `"));
         }
     }
-    compare("variables.md", &page);
+    page
 }
 
-fn compare(name: &str, page: &str) {
-    let path = tree::root().join("docs/reference").join(name);
-    if std::env::var_os("WRITE_REFERENCE").is_some() {
-        std::fs::write(&path, page).unwrap();
+/// `make reference` sets `REFERENCE_DIR`, from which `make docs` takes the pages.
+#[test]
+fn the_reference_documents_keys_settings_and_variables() {
+    let rows = ["| `retries` |", "| `resources` |", "| `workers.lost_after` | 60 |", "| `TIDEGATE_SERVER` |"];
+    for (page, row) in PAGES.iter().zip(rows) {
+        assert!(page.text.contains(row), "{} has no row {row}", page.path);
+        if let Some(directory) = std::env::var_os("REFERENCE_DIR") {
+            let name = Path::new(&page.path).file_name().unwrap();
+            fs::create_dir_all(&directory).unwrap();
+            fs::write(Path::new(&directory).join(name), &page.text).unwrap();
+        }
     }
-    assert!(std::fs::read_to_string(&path).unwrap() == page, "{path:?} is outdated; run `make reference`");
 }

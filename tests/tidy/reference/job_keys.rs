@@ -2,10 +2,8 @@
 
 use tidegate_spec::{JOB_KEYS, KeyEffect, KeyMap, PIPELINE_KEYS, SWEEP_KEYS};
 
-use crate::tree;
-
-/// Begins a comment that names the table below it.
-const MARKER: &str = "<!-- `make reference` generates this table: ";
+/// Begins a line that names the table which replaces it.
+const MARKER: &str = "*The site has a generated table here: ";
 
 /// The map at a path such as `job.resources`.
 pub(super) fn find_key_map(place: &str) -> &'static KeyMap {
@@ -43,18 +41,17 @@ fn table_of_effects() -> String {
     )
 }
 
-fn regenerated(paragraph: &str) -> String {
-    let Some((subject, _)) = paragraph.strip_prefix(MARKER).and_then(|rest| rest.split_once(" -->")) else {
-        return paragraph.to_owned();
-    };
-    let table = if subject == "effects" { table_of_effects() } else { table_of_keys(find_key_map(subject)) };
-    format!("{MARKER}{subject} -->\n{table}")
+fn generated(paragraph: &str) -> String {
+    match paragraph.strip_prefix(MARKER).and_then(|rest| rest.strip_suffix(".*")) {
+        None => paragraph.to_owned(),
+        Some("effects") => table_of_effects(),
+        Some(place) => table_of_keys(find_key_map(place)),
+    }
 }
 
-#[test]
-fn the_reference_documents_every_job_key() {
-    let page = &tree::files("docs/reference/job-files.md")[0].text;
-    assert!(page.contains(MARKER), "the page marks no table as generated");
-    let paragraphs: Vec<String> = page.split("\n\n").map(regenerated).collect();
-    super::compare("job-files.md", &paragraphs.join("\n\n"));
+pub(super) fn with_tables(written: &str) -> String {
+    let paragraphs: Vec<String> = written.split("\n\n").map(generated).collect();
+    let page = paragraphs.join("\n\n");
+    assert!(!page.contains(MARKER), "the line that names a table must be a paragraph of its own");
+    page
 }

@@ -27,12 +27,8 @@ fn known_keys(constant: &str) -> Vec<String> {
     keys
 }
 
-#[test]
-fn the_reference_documents_the_keys_of_each_file_format() {
-    let mut page = "# Keys of files\n\nThe keys that each map may have. The page behind a heading says what they mean, and which of Azure ML's have no\n\
-                    effect or are refused. [Data](../guides/data.md), [models](../guides/models.md) and [webhooks](../operate/notifications.md#post-a-workspaces-events) list their own.\n\
-                    `make reference` generates this page.\n"
-        .to_owned();
+pub(super) fn with_tables(written: &str) -> String {
+    let mut page = written.to_owned();
     for line in OUTLINE.lines().filter(|line| !line.is_empty()) {
         page += &match line.split_once(" = ") {
             None => format!("\n## {line}\n\n| in | keys |\n|---|---|\n"),
@@ -42,5 +38,5 @@ fn the_reference_documents_the_keys_of_each_file_format() {
             }
         };
     }
-    super::compare("keys.md", &page);
+    page
 }

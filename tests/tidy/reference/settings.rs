@@ -41,8 +41,7 @@ fn rows(source: &str, above: &str, field: &SettingField<'_>) -> String {
     own.into_iter().chain(inner.iter().map(|field| rows(source, &format!("{key}."), field))).collect()
 }
 
-#[test]
-fn the_reference_documents_every_setting() {
+pub(super) fn with_tables(written: &str) -> String {
     const HEAD: &str = "| key | default | meaning |\n|---|---|---|\n";
     let folders = [
         "nodes/control/server/src",
@@ -55,10 +54,7 @@ fn the_reference_documents_every_setting() {
         .into_iter()
         .filter(|file| folders.iter().any(|folder| file.path.starts_with(folder)));
     let source: String = files.map(|file| file.text).collect();
-    let mut page = format!(
-        "# Settings\n\nThe keys of the TOML file for `tidegate up --config`; `[]` marks a list. `make reference` generates this page.\n\
-         [`tidegate config`](../operate/server.md#configuration) changes many of them while the server runs.\n\n{HEAD}"
-    );
+    let mut page = format!("{written}\n{HEAD}");
     let server = fields(&source, "ServerConfig");
     let mut tables = String::new();
     for field in &server {
@@ -77,5 +73,5 @@ fn the_reference_documents_every_setting() {
             page += &rows(&source, "", &field);
         }
     }
-    super::compare("settings.md", &page);
+    page
 }
