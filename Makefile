@@ -124,7 +124,7 @@ test-run:
 	$(NEXTEST_RUN)
 
 test-clients-run:
-	[ ! -e $(PYTHON_TOOLS) ] || $(TOOLS)/python/bin/ruff check --no-cache --config tests/clouds/ruff.toml tests/clouds tests/stories/clients/batch_ai examples/slurm examples/uml_provider.py nodes/cli/src/commands/capacity/provider
+	[ ! -e $(PYTHON_TOOLS) ] || $(TOOLS)/python/bin/ruff check --no-cache --config tests/clouds/ruff.toml tests/clouds tests/stories/clients/batch_ai examples/slurm examples/uml_provider.py nodes/client/commands/src/capacity/provider
 	$(NEXTEST_RUN) --profile clients
 
 # Installs the package beside the Python tools, with the debug program: building a wheel would compile everything again.

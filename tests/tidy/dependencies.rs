@@ -165,10 +165,24 @@ const OURS: &[(&str, &str, &[&str])] = &[
         &["api", "client", "cloud", "scheduler", "server", "store", "transport", "worker"],
     ),
     ("tidegate-study", "nodes/client/study", &["api", "client", "planner", "provider", "scheduler", "spec"]),
+    ("tidegate-console", "nodes/client/console", &["api", "client", "spec", "store", "types", "wire"]),
+    ("tidegate-slurm", "nodes/client/slurm", &["api", "client", "console", "spec", "types", "wire"]),
+    (
+        "tidegate-submit",
+        "nodes/client/submit",
+        &["api", "client", "console", "slurm", "spec", "store", "types", "wire"],
+    ),
+    (
+        "tidegate-commands",
+        "nodes/client/commands",
+        &["api", "client", "console", "slurm", "spec", "store", "submit", "transport", "types", "wire"],
+    ),
     (
         "tidegate",
         "nodes/cli",
         &[
+            "commands",
+            "console",
             "keeper",
             "launch",
             "server",
@@ -187,7 +201,6 @@ const OURS: &[(&str, &str, &[&str])] = &[
             "sim",
             "planner",
             "types",
-            "wire",
         ],
     ),
     (
@@ -244,7 +257,7 @@ fn crates_depend_only_on_lower_layers() {
 fn clients_agents_and_stores_do_not_depend_on_the_core() {
     let packages = packages();
     let mut offenders = Vec::new();
-    for name in ["spec", "wire", "api", "client", "store", "worker"] {
+    for name in ["spec", "wire", "api", "commands", "store", "worker"] {
         let mut pending = vec![format!("tidegate-{name}")];
         while let Some(user) = pending.pop() {
             let package = packages.iter().find(|package| package.name == user);
@@ -260,6 +273,28 @@ fn clients_agents_and_stores_do_not_depend_on_the_core() {
         "an edit of a scheduling rule does not rebuild the crates that only need the shared types",
         "Move the type to scheduler/types, and re-export it from the core.",
         &offenders,
+    );
+}
+
+#[test]
+fn the_commands_of_the_client_need_no_crate_of_servers_or_agents() {
+    let packages = packages();
+    let mut offenders = BTreeSet::new();
+    let mut pending = vec!["tidegate-commands"];
+    while let Some(user) = pending.pop() {
+        let package = packages.iter().find(|package| package.name == user).expect("the crate exists");
+        if ["/nodes/agent/", "/nodes/control/", "/sim/"]
+            .iter()
+            .any(|group| package.manifest_path.contains(group))
+        {
+            offenders.insert(user.to_owned());
+        }
+        pending.extend(package.dependency_names().filter(|name| name.starts_with("tidegate-")));
+    }
+    refuse(
+        "the client's commands use no crate of nodes/agent, nodes/control or sim",
+        "Put the command into nodes/cli, or add a method to `Edition`.",
+        &Vec::from_iter(offenders),
     );
 }
 
@@ -364,7 +399,19 @@ fn the_embedded_scheduler_needs_no_database_and_no_network_by_default() {
 #[test]
 fn each_library_is_used_only_by_its_allowed_crates() {
     let owners: [(&str, &[&str]); 7] = [
-        ("anyhow", &["tidegate", "tidegate-machine", "tidegate-tests", "tidegate-bench"]),
+        (
+            "anyhow",
+            &[
+                "tidegate",
+                "tidegate-commands",
+                "tidegate-console",
+                "tidegate-slurm",
+                "tidegate-submit",
+                "tidegate-machine",
+                "tidegate-tests",
+                "tidegate-bench",
+            ],
+        ),
         ("actix", &["tidegate-controller", "tidegate-reconcile", "tidegate-worker", "tidegate-gateway"]),
         ("dashmap", &["tidegate-controller", "tidegate-worker", "tidegate-gateway"]),
         ("quinn", &["tidegate-transport"]),

@@ -20,16 +20,17 @@ mod supervisor;
 
 use self::cluster_file::ClusterFile;
 use self::supervisor::{Supervisor, call_blocking};
-use crate::error::CliError;
-use crate::other_servers;
-use crate::output::{OutputFormat, note};
 use crate::server::{self, RetentionPeriods, Signals, StopOptions};
+use crate::server_errors::from_server;
 use anyhow::anyhow;
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::rc::Rc;
 use std::time::{Duration, Instant};
 use tidegate_client::Context;
+use tidegate_console::error::CliError;
+use tidegate_console::other_servers;
+use tidegate_console::output::{OutputFormat, note};
 use tidegate_controller::disk::lock_folder;
 use tidegate_gateway::url_for_others;
 use tidegate_server::{DEFAULT_HTTP, ServerConfig};
@@ -59,13 +60,13 @@ pub(crate) fn controller_count(folder: &Path) -> anyhow::Result<Option<usize>> {
 
 /// Starts the controllers and returns when they have stopped.
 pub(crate) async fn run_cluster(options: ClusterOptions) -> Result<(), CliError> {
-    let mut signals = Signals::new()?;
+    let mut signals = Signals::new().map_err(from_server)?;
     let ClusterOptions { data, count, http, config, config_file, format, stop, saves_context } = options;
     // Validate the configured VM sizes here, so that an error is reported once and not by each controller.
-    config.catalogue()?;
+    config.catalogue().map_err(from_server)?;
     // Only one supervisor may use the folder. A server with one controller takes the same lock.
     let _lock = lock_folder(&data).map_err(anyhow::Error::from)?;
-    let token = tidegate_server::token::load_or_make(&data)?;
+    let token = tidegate_server::token::load_or_make(&data).map_err(from_server)?;
     let cluster_file = match ClusterFile::load(&data)? {
         Some(cluster_file) => with_http_address(cluster_file, http, &data)?,
         None => ClusterFile::create(&data, count, http.unwrap_or(DEFAULT_HTTP))?,

@@ -1,9 +1,9 @@
 //! Reads join tokens from the command line.
 
-use crate::error::CliError;
 use anyhow::Context as _;
 use std::io::Read;
 use tidegate_api::JoinTokenText;
+use tidegate_console::error::CliError;
 
 /// The maximum number of bytes that are read from standard input. Longer input cannot be a token.
 const MAX_BYTES: u64 = 1 << 20;

@@ -1,7 +1,5 @@
 //! The file `cluster.toml` in a data folder: its controllers, as chosen at the first start.
 
-use crate::error::CliError;
-use crate::private_file::write_private;
 use anyhow::{Context as _, anyhow};
 use serde::{Deserialize, Serialize};
 use std::fs;
@@ -9,6 +7,8 @@ use std::io::ErrorKind;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr, TcpListener, UdpSocket};
 use std::path::{Path, PathBuf};
 use tidegate_client::new_key;
+use tidegate_console::error::CliError;
+use tidegate_console::private_file::write_private;
 use tidegate_controller::{JoinBundle, create_cluster, load_stored_authority};
 use tidegate_gateway::{GatewaySocket, local_url};
 use tidegate_server::CLUSTER;

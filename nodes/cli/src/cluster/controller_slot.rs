@@ -4,14 +4,15 @@ use super::cluster_file::ControllerSlot;
 use super::process;
 use super::process_end::ProcessEnd;
 use super::supervisor::{Supervisor, call_blocking};
-use crate::error::CliError;
-use crate::output::note;
 use crate::server::REMOVED;
+use crate::server_errors::from_server;
 use anyhow::Context as _;
 use std::fs;
 use std::rc::Rc;
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 use tidegate_api::Invite;
+use tidegate_console::error::CliError;
+use tidegate_console::output::note;
 use tidegate_controller::{JoinBundle, membership};
 use tidegate_os::restarts::{RestartPolicy, Restarts};
 
@@ -107,7 +108,8 @@ async fn make_ready(supervisor: &Supervisor, number: u32) -> Result<(), CliError
         }
         invite(supervisor, number).await?;
     }
-    let member = tidegate_server::join(&data, bundle.exists().then_some(bundle.as_path()), note)?;
+    let member = tidegate_server::join(&data, bundle.exists().then_some(bundle.as_path()), note)
+        .map_err(from_server)?;
     if member.id != slot.id {
         supervisor.change(number, |slot| {
             slot.id = member.id;

@@ -1,10 +1,10 @@
 //! Drains a cluster through the HTTP API.
 
 use super::supervisor::{Supervisor, call_blocking};
-use crate::error::CliError;
 use crate::server::{self, Signals, StopOptions, StopSignal};
 use std::time::Duration;
 use tidegate_api::Drain;
+use tidegate_console::error::CliError;
 
 const POLL_PAUSE: Duration = Duration::from_millis(200);
 

@@ -1,11 +1,12 @@
 //! Creates the default pools of a new cluster through the HTTP API.
 
 use super::supervisor::{Supervisor, call_blocking};
-use crate::error::CliError;
-use crate::output::note;
-use crate::table::mib;
+use crate::server_errors::from_server;
 use serde_json::{Value, json};
 use tidegate_api::PoolView;
+use tidegate_console::error::CliError;
+use tidegate_console::output::note;
+use tidegate_console::table::mib;
 use tidegate_scheduler::resources::Resources;
 use tidegate_scheduler::state::pools::THIS_MACHINE;
 use tidegate_server::default_pool;
@@ -14,10 +15,10 @@ use tidegate_server::machine_pool::{self, ExistingMachinePool};
 /// Creates the pool `default` if there are no pools, and updates the machine's pool to match the machine. Returns a
 /// description of the pools.
 pub(super) async fn ensure(supervisor: &Supervisor) -> Result<String, CliError> {
-    let catalogue = supervisor.config.catalogue()?;
+    let catalogue = supervisor.config.catalogue().map_err(from_server)?;
     let mut pools = pools(supervisor).await?;
     if pools.is_empty() {
-        let (size, nodes) = default_pool::first_nodes(&catalogue)?;
+        let (size, nodes) = default_pool::first_nodes(&catalogue).map_err(from_server)?;
         pools.push(create(supervisor, default_pool::NAME, new_file(&size.name, nodes)).await?);
     }
     let name = if machine_as_default(&pools).is_some() { default_pool::NAME } else { THIS_MACHINE };

@@ -2,8 +2,6 @@
 
 use super::cluster_file::ControllerSlot;
 use super::supervisor::Supervisor;
-use crate::output::note;
-use crate::private_file::write_private;
 use anyhow::{Context as _, anyhow};
 use rustix::process::{Pid, Signal, kill_process};
 use std::fs::{self, DirBuilder, File, OpenOptions};
@@ -12,6 +10,8 @@ use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 use std::process::{ExitStatus, Stdio};
 use std::time::Duration;
+use tidegate_console::output::note;
+use tidegate_console::private_file::write_private;
 use tidegate_os::{env_vars, program};
 use tokio::process::{Child, Command};
 use tokio::time::timeout;

@@ -17,7 +17,7 @@ impl ProcessEnd {
     pub(super) fn of(status: ExitStatus) -> ProcessEnd {
         match (status.code(), status.signal()) {
             (Some(0), _) => ProcessEnd::Exited,
-            (Some(code), _) if code == i32::from(crate::error::DAMAGED) => ProcessEnd::Damaged,
+            (Some(code), _) if code == i32::from(tidegate_console::error::DAMAGED) => ProcessEnd::Damaged,
             (Some(code), _) => ProcessEnd::Failed(format!("exit code {code}")),
             (None, Some(signal)) => ProcessEnd::Failed(format!("signal {signal}")),
             (None, None) => ProcessEnd::Failed(status.to_string()),

@@ -1,12 +1,12 @@
 //! State that is shared by the tasks of a supervisor.
 
 use super::cluster_file::{ClusterFile, ControllerSlot};
-use crate::error::CliError;
 use anyhow::anyhow;
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use tidegate_client::{Client, ClientError, ServerTrust, Servers};
+use tidegate_console::error::CliError;
 use tidegate_controller::membership;
 use tidegate_server::{ControllerFile, ServerConfig};
 use tidegate_transport::tls::{CaCert, Fingerprint};

@@ -11,10 +11,7 @@ mod simulation;
 mod text_report;
 mod trace;
 
-use crate::duration::parse_duration_arg;
-use crate::error::CliError;
-use crate::global_options::GlobalOptions;
-use crate::output::OutputFormat;
+use crate::server_errors::from_plan;
 use clap::{ArgGroup, Args};
 use nodes::NodeArgs;
 use operands::PlanOperands;
@@ -24,6 +21,10 @@ use reports::ReportArgs;
 use simulation::StudyArgs;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
+use tidegate_console::duration::parse_duration_arg;
+use tidegate_console::error::CliError;
+use tidegate_console::global_options::GlobalOptions;
+use tidegate_console::output::OutputFormat;
 use tidegate_planner::policies::Policy;
 use tidegate_planner::question::Question;
 use tidegate_study::{ReportDepth, Sizes, Study, list_named_files};
@@ -72,7 +73,8 @@ pub(crate) struct PlanArgs {
 impl PlanArgs {
     pub(crate) fn run(self, format: OutputFormat, global: &GlobalOptions) -> Result<(), CliError> {
         let PlanOperands { scenario, questions } = PlanOperands::read(&self.asked)?;
-        let mut inputs = scenario.as_deref().map(list_named_files).transpose()?.unwrap_or_default();
+        let mut inputs =
+            scenario.as_deref().map(list_named_files).transpose().map_err(from_plan)?.unwrap_or_default();
         inputs.extend(
             [&scenario, &self.trace.trace, &self.prices, &self.policy].into_iter().flatten().cloned(),
         );
@@ -80,15 +82,15 @@ impl PlanArgs {
         self.write.iter().try_for_each(|folder| result_files::check(folder, questions.len()))?;
         let mut study = self.study(scenario.as_deref(), &questions, global)?;
         if let Some(file) = &self.policy {
-            study.add_policy(file)?.into_iter().for_each(crate::output::note);
+            study.add_policy(file).map_err(from_plan)?.into_iter().for_each(tidegate_console::output::note);
         }
         for policy in &self.compare_with {
             study.compare_with(*policy);
         }
         let progress = PlanProgressBar::begin()?;
         let settings = self.simulation.settings(&progress);
-        let results = study.solve_questions(&questions, &settings)?;
-        let report = study.report(results, self.depth(&questions), &settings)?;
+        let results = study.solve_questions(&questions, &settings).map_err(from_plan)?;
+        let report = study.report(results, self.depth(&questions), &settings).map_err(from_plan)?;
         self.reports.write(&report, |to| Ok(study.write_jobs(to, &settings)?))?;
         for (folder, result) in self.write.iter().zip(&report.answers) {
             result_files::write(folder, result, global)?;
@@ -128,13 +130,14 @@ impl PlanArgs {
         questions: &[Question],
         global: &GlobalOptions,
     ) -> Result<Study, CliError> {
-        let sizes = Sizes::new(self.prices.as_deref())?.choosing_from(self.nodes.sizes.clone());
+        let sizes =
+            Sizes::new(self.prices.as_deref()).map_err(from_plan)?.choosing_from(self.nodes.sizes.clone());
         if let Some(path) = scenario {
             if self.trace.trace.is_some() || self.nodes.are_given() || self.span().is_some() {
                 let what = "a scenario file says itself which jobs and pools there are; leave out --trace, --from-cluster, --nodes, --size, --spot and --paid";
                 return Err(CliError::Usage(what.to_owned()));
             }
-            return Ok(Study::from_file(path, sizes)?);
+            return Study::from_file(path, sizes).map_err(from_plan);
         }
         if let Some(span) = self.span() {
             if self.nodes.are_given() {
@@ -142,12 +145,13 @@ impl PlanArgs {
                     "the cluster says itself which pools there are; leave out --size, --spot and --paid";
                 return Err(CliError::Usage(what.to_owned()));
             }
-            return Ok(Study::from_cluster(&global.client()?, span, sizes)?);
+            return Study::from_cluster(&global.client()?, span, sizes).map_err(from_plan);
         }
         let Some(trace) = &self.trace.trace else {
             let what = "say what to plan for: --from-cluster 30d, --trace FILE, or a scenario file";
             return Err(CliError::Usage(what.to_owned()));
         };
-        Ok(Study::from_trace(trace, &self.trace.options(), self.nodes.pool(), questions, sizes)?)
+        Study::from_trace(trace, &self.trace.options(), self.nodes.pool(), questions, sizes)
+            .map_err(from_plan)
     }
 }

@@ -6,12 +6,12 @@ mod replay;
 mod shrink;
 mod simulation_options;
 
-use crate::error::CliError;
-use crate::output::OutputFormat;
 use clap::Subcommand;
 use fuzz::SimFuzzArgs;
 use replay::SimReplayArgs;
 use shrink::SimShrinkArgs;
+use tidegate_console::error::CliError;
+use tidegate_console::output::OutputFormat;
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum SimCommand {

@@ -1,10 +1,10 @@
 //! Reports that a server has started.
 
-use crate::error::CliError;
-use crate::output::{self, OutputFormat, note};
-use crate::table::count;
 use serde::Serialize;
 use std::path::Path;
+use tidegate_console::error::CliError;
+use tidegate_console::output::{self, OutputFormat, note};
+use tidegate_console::table::count;
 use tidegate_scheduler::forecast::Blocker;
 use tidegate_scheduler::time::Millis;
 use tidegate_transport::tls::Fingerprint;

@@ -2,11 +2,12 @@
 
 use super::Signals;
 use super::announce::login;
-use crate::error::CliError;
-use crate::output::{self, OutputFormat, note};
-use crate::private_file::write_private;
+use crate::server_errors::from_server;
 use serde::Serialize;
 use std::path::Path;
+use tidegate_console::error::CliError;
+use tidegate_console::output::{self, OutputFormat, note};
+use tidegate_console::private_file::write_private;
 use tidegate_controller::Membership;
 use tidegate_server::{ControllerFile, MemberOptions, RunningServer, token};
 use tokio::sync::oneshot;
@@ -31,9 +32,9 @@ pub(crate) async fn run_controller(
     supervised: bool,
     format: OutputFormat,
 ) -> Result<(), CliError> {
-    let mut signals = Signals::new()?;
+    let mut signals = Signals::new().map_err(from_server)?;
     let (server, member) = tokio::select! {
-        started = RunningServer::member(&options, note) => started?,
+        started = RunningServer::member(&options, note) => started.map_err(from_server)?,
         _ = signals.next() => return Ok(()),
     };
     let file = &options.file;
@@ -48,7 +49,7 @@ pub(crate) async fn run_controller(
     };
     // Transfer leadership first, so that another controller leads while the last requests finish.
     controller.transfer(None).await;
-    ended.and(server.stop().await.map_err(CliError::from))
+    ended.and(server.stop().await.map_err(from_server))
 }
 
 fn announce(
@@ -91,7 +92,7 @@ async fn serve_until_stopped(
                 write_private(&data.join(REMOVED), b"")?;
             }
         }
-        failure = server.failure() => return Err(failure.into()),
+        failure = server.failure() => return Err(from_server(failure)),
     }
     Ok(())
 }

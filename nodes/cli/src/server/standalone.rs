@@ -1,12 +1,12 @@
 //! Runs a server with one controller.
 
-use super::Signals;
-use super::announce;
 use super::stopping::{StopOptions, stop_runs};
-use crate::error::CliError;
-use crate::other_servers;
-use crate::output::{OutputFormat, note};
+use super::{Signals, announce};
+use crate::server_errors::from_server;
 use tidegate_client::Context;
+use tidegate_console::error::CliError;
+use tidegate_console::other_servers;
+use tidegate_console::output::{OutputFormat, note};
 use tidegate_scheduler::Core;
 use tidegate_server::{RunningServer, StandaloneOptions, token};
 
@@ -17,9 +17,9 @@ pub(crate) async fn run_standalone(
     stop: StopOptions,
     saves_context: bool,
 ) -> Result<(), CliError> {
-    let mut signals = Signals::new()?;
+    let mut signals = Signals::new().map_err(from_server)?;
     let (server, pools) = tokio::select! {
-        started = RunningServer::standalone(options, note) => started?,
+        started = RunningServer::standalone(options, note) => started.map_err(from_server)?,
         _ = signals.next() => return Ok(()),
     };
     let ended = match announce(&server, &pools, format, saves_context).await {
@@ -33,7 +33,7 @@ pub(crate) async fn run_standalone(
     if ended.is_ok() && !are_runs_left {
         other_servers::hand_over(vec![server.url.clone()]).await;
     }
-    ended.and(server.stop().await.map_err(CliError::from))
+    ended.and(server.stop().await.map_err(from_server))
 }
 
 /// Saves the server's context for other commands if `saves_context` is set, and prints that the server is up.
@@ -98,13 +98,13 @@ async fn serve_until_stopped(
         if let Ok(vms @ 1..) = server.running.controller.read(rented).await {
             note(format_args!(
                 "warning: the next start finds {}, billed meanwhile",
-                crate::table::count(vms, "rented VM")
+                tidegate_console::table::count(vms, "rented VM")
             ));
         }
         Ok(())
     };
     tokio::select! {
         stopped = stop => stopped,
-        failure = server.failure() => Err(failure.into()),
+        failure = server.failure() => Err(from_server(failure)),
     }
 }

@@ -1,10 +1,10 @@
 //! Stops a server on Ctrl-C or SIGTERM: drains it, stops all runs, or leaves them running.
 
 use super::{Signals, StopSignal};
-use crate::error::CliError;
-use crate::output::note;
 use clap::ValueEnum;
 use std::time::Duration;
+use tidegate_console::error::CliError;
+use tidegate_console::output::note;
 
 /// The default drain timeout after SIGTERM. Service managers kill a process that does not exit soon after the signal;
 /// systemd does so after 90 seconds.

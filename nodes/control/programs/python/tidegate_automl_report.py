@@ -13,7 +13,7 @@ from tidegate_automl_scores import Judge
 from tidegate_automl_task import Task
 from tidegate_columns import ORDERS, Booleans, Dates, Numbers, as_text
 
-# The command line prints a trial's log from this line to the next empty one: see nodes/cli/src/follow/table_report.rs.
+# The command line prints a trial's log from this line to the next empty one: see nodes/client/console/src/follow/table_report.rs.
 HEADING = "AutoML has read the table:"
 # A line names so many columns or classes.
 MAX_NAMES = 100

@@ -1,9 +1,9 @@
 //! `tidegate contained` enters a container image and executes a run's command in place of its own process. Nodes start
 //! it.
 
-use crate::error::CliError;
 use clap::Args;
 use std::path::PathBuf;
+use tidegate_console::error::CliError;
 use tidegate_launch::container::run_contained;
 
 #[derive(Debug, Args)]

@@ -1,16 +1,16 @@
 //! `tidegate inside` contains the helper commands that a node starts inside a run on behalf of the users who enter the
 //! run.
 
-use crate::commands::tensorboard::send_events;
-use crate::copy::{pack, unpack};
-use crate::error::CliError;
-use crate::file_list::{DirectoryDepth, list_in_run, locate_in_run};
 use anyhow::Context as _;
 use clap::Subcommand;
 use std::fs::File;
 use std::io::{self, Read, Write};
 use std::path::{Path, PathBuf};
 use tidegate_client::new_key;
+use tidegate_commands::tensorboard::send_events;
+use tidegate_console::copy::{pack, unpack};
+use tidegate_console::error::CliError;
+use tidegate_console::file_list::{DirectoryDepth, list_in_run, locate_in_run};
 use tidegate_launch::enter;
 
 #[derive(Debug, Subcommand)]
@@ -48,7 +48,7 @@ pub(crate) enum InsideCommand {
         #[arg(long)]
         jupyter: bool,
         /// End the session when nobody has used it for this long, such as `1h`
-        #[arg(long, value_name = "SPAN", value_parser = crate::duration::parse_duration_arg)]
+        #[arg(long, value_name = "SPAN", value_parser = tidegate_console::duration::parse_duration_arg)]
         idle_timeout: Option<std::time::Duration>,
     },
     /// Attach this terminal to a shell of the session, which keeps running when the terminal closes

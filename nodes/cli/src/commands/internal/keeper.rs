@@ -1,10 +1,10 @@
 //! `tidegate keeper` runs the process that owns the runs of a node. The node's agent starts it.
 
-use crate::error::CliError;
 use crate::tracing_setup::log_to_stderr;
 use clap::Args;
 use std::path::PathBuf;
 use std::time::Duration;
+use tidegate_console::error::CliError;
 use tidegate_keeper::KeeperConfig;
 
 #[derive(Debug, Args)]

@@ -1,8 +1,8 @@
 //! `tidegate ranks` starts the processes of a distributed run. Nodes and `mpirun` call it.
 
-use crate::error::CliError;
 use clap::Subcommand;
 use std::path::PathBuf;
+use tidegate_console::error::CliError;
 use tidegate_launch::ranks::{run_ranks, run_slurm_part, stand_in_for_rank, start_daemon};
 
 #[derive(Debug, Subcommand)]

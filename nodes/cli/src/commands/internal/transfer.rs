@@ -1,8 +1,8 @@
 //! `tidegate transfer` moves and mounts the data of one attempt. Nodes start it.
 
-use crate::error::CliError;
 use clap::Args;
 use std::path::PathBuf;
+use tidegate_console::error::CliError;
 
 #[derive(Debug, Args)]
 pub(crate) struct TransferArgs {

@@ -3,11 +3,12 @@
 use super::progress::PlanProgressBar;
 use super::simulation::StudyArgs;
 use super::text_report;
-use crate::error::CliError;
-use crate::output;
+use crate::server_errors::from_plan;
 use std::time::Duration;
 use tidegate_api::{PlanAnswer, PlanOrder, PlanPoint, PlanReply};
 use tidegate_client::{Client, ServerTrust, Servers};
+use tidegate_console::error::CliError;
+use tidegate_console::output;
 use tidegate_planner::back_test::BackTest;
 use tidegate_planner::question::{CurvePoint, Question};
 use tidegate_study::{ReportDepth, Sizes, Study};
@@ -30,11 +31,16 @@ fn run_order(order: PlanOrder) -> Result<PlanAnswer, CliError> {
     let question = order.question.parse::<Question>().map_err(|error| CliError::Usage(error.to_string()))?;
     let client = Client::of(Servers::new(vec![order.server])?, Some(order.token));
     let client = client.trusting(ServerTrust::Ca(order.authority))?.in_workspace(Some(order.workspace));
-    let mut study = Study::from_cluster(&client, Duration::from_secs(order.seconds), Sizes::new(None)?)?;
+    let mut study = Study::from_cluster(
+        &client,
+        Duration::from_secs(order.seconds),
+        Sizes::new(None).map_err(from_plan)?,
+    )
+    .map_err(from_plan)?;
     let progress = PlanProgressBar::begin()?;
     let settings = StudyArgs::default().settings(&progress);
-    let results = study.solve_questions(&[question], &settings)?;
-    let report = study.report(results, ReportDepth::Recommendations, &settings)?;
+    let results = study.solve_questions(&[question], &settings).map_err(from_plan)?;
+    let report = study.report(results, ReportDepth::Recommendations, &settings).map_err(from_plan)?;
     let result = report.answers.first().filter(|_| report.is_complete).ok_or(CliError::Interrupted)?;
     let point = |point: &CurvePoint| PlanPoint {
         what: point.what.clone(),

@@ -1,8 +1,8 @@
 //! Parses the questions and the scenario file on the command line of `tidegate plan`.
 
-use crate::error::CliError;
 use std::ffi::OsString;
 use std::path::{Path, PathBuf};
+use tidegate_console::error::CliError;
 use tidegate_planner::question::{Question, list_of_forms};
 
 /// The positional arguments of `tidegate plan`.
@@ -49,7 +49,7 @@ pub(super) fn help() -> String {
 /// Otherwise clap would treat everything that begins with `-` as an option.
 pub(crate) fn escape_questions(arguments: impl Iterator<Item = OsString>) -> Vec<OsString> {
     let mut arguments: Vec<OsString> = arguments.collect();
-    let command = arguments.get(crate::args::command_position(&arguments));
+    let command = arguments.get(tidegate_console::global_options::command_position(&arguments));
     if command.is_some_and(|command| command == "plan") {
         for argument in &mut arguments {
             let text = argument.to_str().and_then(|text| text.strip_prefix('-'));

@@ -1,14 +1,14 @@
 //! Shows the progress of the simulations and the time left. The first Ctrl-C stops the simulations and keeps the
 //! finished results.
 
-use crate::error::CliError;
-use crate::output::note;
-use crate::table::span;
 use indicatif::{ProgressBar, ProgressStyle};
 use std::ops::ControlFlow;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Instant;
+use tidegate_console::error::CliError;
+use tidegate_console::output::note;
+use tidegate_console::table::span;
 use tidegate_study::StudyProgress;
 
 /// The number of steps in the progress bar.

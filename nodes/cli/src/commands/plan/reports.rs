@@ -1,13 +1,13 @@
 //! Writes a plan's report to the files named with `--report`.
 
-use crate::error::CliError;
-use crate::output::note;
 use anyhow::Context;
 use clap::Args;
 use std::fs::File;
 use std::io::{BufWriter, Read, Write};
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
+use tidegate_console::error::CliError;
+use tidegate_console::output::note;
 use tidegate_planner::report::{PlanReport, page, rows};
 
 #[derive(Debug, Args)]

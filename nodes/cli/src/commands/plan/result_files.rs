@@ -1,12 +1,12 @@
 //! Writes the pool files and quota files of an answer into a folder, for `tidegate apply`.
 
-use crate::commands::capacity::pool::to_pool_spec;
-use crate::error::CliError;
-use crate::global_options::GlobalOptions;
-use crate::output::note;
 use anyhow::Context;
 use serde_json::Value;
 use std::path::Path;
+use tidegate_commands::capacity::pool::to_pool_spec;
+use tidegate_console::error::CliError;
+use tidegate_console::global_options::GlobalOptions;
+use tidegate_console::output::note;
 use tidegate_planner::question::Answer;
 
 /// Checks that there is exactly one question and that `folder` is empty or does not exist, so that the command fails

@@ -1,6 +1,6 @@
 //! Formats a plan's report as text for a terminal, with sparklines.
 
-use crate::table::{table, table_without_empty};
+use tidegate_console::table::{table, table_without_empty};
 use tidegate_planner::back_test::{BackTest, ComparedNodes};
 use tidegate_planner::question::Answer;
 use tidegate_planner::report::{GroupPart, JobsPart, PlanPart, PlanReport, text};
@@ -60,7 +60,7 @@ pub(super) fn summary(report: &PlanReport) -> String {
     }
     parts.push(String::new());
     if let Some(verdict) = report.plans[0].verdict.as_ref().filter(|_| report.answers.is_empty()) {
-        parts.push(crate::printable::one_line(&verdict.sentence).into_owned());
+        parts.push(tidegate_console::printable::one_line(&verdict.sentence).into_owned());
         parts.extend(verdict.waits.iter().cloned());
         parts.push(String::new());
     }
@@ -113,7 +113,9 @@ fn format_elastic_runs(report: &PlanReport) -> Option<String> {
 fn bottlenecks(report: &PlanReport) -> Option<String> {
     let mut lines = Vec::new();
     for (plan, verdict) in report.plans.iter().filter_map(|plan| Some((plan, plan.verdict.as_ref()?))) {
-        let line = |text: &String| crate::printable::one_line(&format!("{}: {text}", plan.name)).into_owned();
+        let line = |text: &String| {
+            tidegate_console::printable::one_line(&format!("{}: {text}", plan.name)).into_owned()
+        };
         lines.extend(verdict.overload.iter().chain(&verdict.binds).map(line));
     }
     (!lines.is_empty()).then(|| format!("\nbottlenecks\n- {}", lines.join("\n- ")))

@@ -1,6 +1,6 @@
 //! Exit codes of simulations.
 
-use crate::error::CliError;
+use tidegate_console::error::CliError;
 use tidegate_sim::SimulationVerdict;
 
 pub(super) fn conclude(verdict: &SimulationVerdict) -> Result<(), CliError> {

@@ -2,10 +2,6 @@
 
 use super::exit_code::exit_with;
 use super::simulation_options::SimulationArgs;
-use crate::error::CliError;
-use crate::output::{OutputFormat, note};
-use crate::reader_watch::exit_with_either_reader;
-use crate::table::span;
 use clap::Args;
 use serde::Serialize;
 use std::collections::BTreeMap;
@@ -13,6 +9,10 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::mpsc::{Receiver, RecvTimeoutError, channel};
 use std::time::{Duration, Instant};
+use tidegate_console::error::CliError;
+use tidegate_console::output::{OutputFormat, note};
+use tidegate_console::reader_watch::exit_with_either_reader;
+use tidegate_console::table::span;
 use tidegate_sim::{FULL_SWEEP, Mark, SimulationOptions, SimulationResult, Sweep, SweepTally};
 
 /// The interval between progress reports.

@@ -2,14 +2,14 @@
 
 use super::exit_code::{conclude, exit_with};
 use super::simulation_options::SimulationArgs;
-use crate::error::CliError;
-use crate::output::{self, OutputFormat};
 use anyhow::Context as _;
 use clap::Args;
 use serde::Serialize;
 use std::fs::File;
 use std::io::BufReader;
 use std::path::{Path, PathBuf};
+use tidegate_console::error::CliError;
+use tidegate_console::output::{self, OutputFormat};
 use tidegate_sim::{RecordError, replay, replay_record};
 
 /// The exit code if the replayed core diverges from the recording.

@@ -2,10 +2,10 @@
 
 use super::exit_code::conclude;
 use super::simulation_options::SimulationArgs;
-use crate::error::CliError;
-use crate::output::{self, OutputFormat, note};
 use clap::Args;
 use serde::Serialize;
+use tidegate_console::error::CliError;
+use tidegate_console::output::{self, OutputFormat, note};
 use tidegate_sim::shrink;
 
 #[derive(Debug, Args)]

@@ -1,7 +1,7 @@
 //! Options that change a simulation. A failure report contains them, so that the simulation can be repeated.
 
-use crate::error::CliError;
 use clap::Args;
+use tidegate_console::error::CliError;
 use tidegate_scheduler::mutants::Mutant;
 use tidegate_sim::{FaultKind, SimulationOptions, parse_ranges};
 
