@@ -73,6 +73,7 @@ const OURS: &[(&str, &str, &[&str])] = &[
     ("tidegate-oidc", "nodes/control/oidc", &["types", "transport"]),
     ("tidegate-wire", "nodes/common/wire", &["frame", "types"]),
     ("tidegate-store", "nodes/common/store", &["wire", "types"]),
+    ("tidegate-history", "nodes/control/history", &["store", "wire", "types"]),
     ("tidegate-disk", "nodes/control/disk", &["wire", "scheduler"]),
     ("tidegate-embedded", "nodes/embedded", &["disk", "transport", "wire", "scheduler", "planner"]),
     ("tidegate-keeper", "nodes/agent/keeper", &["frame"]),
@@ -86,7 +87,7 @@ const OURS: &[(&str, &str, &[&str])] = &[
     (
         "tidegate-controller",
         "nodes/control/controller",
-        &["api", "cloud", "disk", "scheduler", "transport", "spec", "provider", "store", "wire"],
+        &["api", "cloud", "disk", "history", "scheduler", "transport", "spec", "provider", "store", "wire"],
     ),
     ("tidegate-api", "nodes/common/api", &["spec", "types"]),
     (
@@ -96,6 +97,7 @@ const OURS: &[(&str, &str, &[&str])] = &[
             "api",
             "cloud",
             "controller",
+            "history",
             "programs",
             "provider",
             "spec",
@@ -112,6 +114,7 @@ const OURS: &[(&str, &str, &[&str])] = &[
             "admission",
             "api",
             "controller",
+            "history",
             "oidc",
             "remote",
             "sampler",
@@ -130,6 +133,7 @@ const OURS: &[(&str, &str, &[&str])] = &[
             "api",
             "cloud",
             "controller",
+            "history",
             "oidc",
             "reconcile",
             "remote",
@@ -257,7 +261,7 @@ fn crates_depend_only_on_lower_layers() {
 fn clients_agents_and_stores_do_not_depend_on_the_core() {
     let packages = packages();
     let mut offenders = Vec::new();
-    for name in ["spec", "wire", "api", "commands", "store", "worker"] {
+    for name in ["spec", "wire", "api", "commands", "history", "worker"] {
         let mut pending = vec![format!("tidegate-{name}")];
         while let Some(user) = pending.pop() {
             let package = packages.iter().find(|package| package.name == user);

@@ -87,7 +87,7 @@ fn each_library_is_referenced_only_in_its_allowed_directories() {
                 "nodes/cli/",
             ],
         ),
-        (&["rusqlite::"], &["nodes/common/store/"]),
+        (&["rusqlite::"], &["nodes/common/store/", "nodes/control/history/"]),
     ];
     let mut offenders = Vec::new();
     for file in tree::files(".rs").iter().filter(|file| !file.path.starts_with("tests/")) {

@@ -36,8 +36,8 @@ use std::thread::{self, JoinHandle};
 use std::time::Duration;
 
 pub(crate) use crate::{FolderLock, StoreError};
-pub(crate) use error::shows_damage;
-pub(crate) use files::sync_folder;
+pub use error::shows_damage;
+pub use files::sync_folder;
 pub use nearby::{HandedFile, NearbyStore};
 pub use reader::BlobReader;
 pub use sweep::{BlobInfo, BlobUsage, RemovedBlobs};
@@ -370,7 +370,7 @@ impl BlobStore {
     }
 
     /// Returns the path of a large blob's file, or `None` if there is none, as for small blobs.
-    pub(crate) fn file_of(&self, digest: &Digest) -> Option<PathBuf> {
+    pub fn file_of(&self, digest: &Digest) -> Option<PathBuf> {
         Some(self.inner.files.place(digest)).filter(|place| place.exists())
     }
 

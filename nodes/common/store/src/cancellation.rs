@@ -40,7 +40,7 @@ pub fn is_cancelled() -> bool {
 
 /// Returns SQLite's interrupt error if the work of this thread was cancelled. Queries call this between rows.
 #[cfg(feature = "database")]
-pub(crate) fn check() -> rusqlite::Result<()> {
+pub fn check() -> rusqlite::Result<()> {
     if is_cancelled() {
         return Err(rusqlite::Error::SqliteFailure(
             rusqlite::ffi::Error::new(rusqlite::ffi::SQLITE_INTERRUPT),

@@ -91,7 +91,7 @@ pub enum StoreError {
 
 impl StoreError {
     /// Wraps an error of the operating system. Returns [`DiskFull`](Self::DiskFull) if that was the reason.
-    pub(crate) fn io(doing: &'static str, path: &Path, source: impl Into<io::Error>) -> Self {
+    pub fn io(doing: &'static str, path: &Path, source: impl Into<io::Error>) -> Self {
         let source = source.into();
         #[cfg(unix)]
         if tidegate_os::is_disk_full(&source) {

@@ -1,13 +1,9 @@
-//! Content-addressed storage of blobs and folder trees, and the history of runs.
+//! Content-addressed storage of blobs and folder trees.
 //!
 //! Code, inputs, outputs and logs are all stored as blobs, each named by the digest of its content. A folder enters the
 //! store by a scan, which hashes its files and yields a tree. The files and the encoded tree are then stored as blobs,
 //! and the tree's digest identifies the whole folder. A node or a client reverses this: it decodes the tree and writes
 //! the files to disk, verifying them against their digests.
-//!
-//! History is a SQLite database on each controller. It is written from the scheduler's events in the order of the
-//! replicated log, and serves the queries about runs, attempts and metrics. A controller that has missed events copies
-//! the rows from another controller.
 //!
 //! - [`BlobStore`] stores blobs by their [`Digest`] in a local folder.
 //! - [`FolderTree`] describes a folder. [`scan_folder`] reads it from disk, [`materialize`] writes it to disk, and
@@ -16,14 +12,12 @@
 //! - [`read_archive`] reads a tar or zip file as a tree.
 //! - [`checkpoint`] describes what a run has saved, and chooses what it resumes from.
 //! - [`event_files`] reads and writes the files of TensorBoard.
-//! - [`RunHistory`] records what happened to runs. It outlasts the log entries that it was written from.
-//! - [`tracking`] is the part of history that holds what runs measured.
-//! - `LogCopies` holds a controller's copies of the logs of running attempts, and `SeriesStore` its samples over time.
-//! - `Scrub` reads history and all blobs to detect damage, and `StoredBackup` is the backup of a cluster.
+//! - [`tracking`] has the names and the search language of what runs measure. The tables are in `tidegate-history`.
+//! - `LogCopies` holds a controller's copies of the logs of running attempts, and [`StoredBackup`] is the backup of a cluster.
 //!
 //! Without the feature `database`, the crate has only what a client needs, and also builds for macOS and Windows.
 
-#![cfg_attr(not(feature = "database"), allow(dead_code, reason = "the store and history use these helpers"))]
+#![cfg_attr(not(feature = "database"), allow(dead_code, reason = "the blob store uses these helpers"))]
 
 #[cfg(feature = "database")]
 mod archive;
@@ -39,8 +33,6 @@ mod error;
 pub mod event_files;
 mod file_times;
 mod hashing;
-#[cfg(feature = "database")]
-mod history;
 mod local_names;
 mod lock;
 #[cfg(feature = "database")]
@@ -52,11 +44,7 @@ mod python_environment;
 mod resume_download;
 mod scan;
 #[cfg(feature = "database")]
-mod scrub;
-#[cfg(feature = "database")]
-mod series;
-#[cfg(feature = "database")]
-mod sqlite;
+pub mod sqlite;
 pub mod tracking;
 mod tree;
 
@@ -73,21 +61,13 @@ pub use beneath::{OpenFolder, open_root};
 #[cfg(feature = "database")]
 pub use blobs::{
     BlobInfo, BlobReader, BlobStore, BlobUsage, HandedFile, NearbyStore, RemovedBlobs, StoreOptions,
+    shows_damage, sync_folder,
 };
 #[cfg(feature = "database")]
 pub use code_files::{CodeFiles, leave_out_code_files};
 pub use error::{MaterializeError, StoreError};
 pub use file_times::FileTimes;
 pub use hashing::{DigestWriter, LARGE_FILE_BYTES, ReadChunks, hash_reader};
-#[cfg(feature = "database")]
-pub use history::tag_of_use;
-#[cfg(feature = "database")]
-pub use history::{
-    AttemptRow, BlobRoot, BlobUser, BlobUses, CheckpointRow, ContentOfJob, ContentRules, CopyChunk,
-    CopyError, ElementRow, EventFilter, HeldContent, HistoryCursor, HistoryError, HistoryPage, MeasuredItem,
-    NotACursor, PinnedHistory, PinnedView, ReadRoots, RunFilter, RunHistory, RunRow, SelectExpired,
-    StorageMeter, WorkspaceStorage,
-};
 pub use local_names::LocalPaths;
 pub use lock::FolderLock;
 #[cfg(feature = "database")]
@@ -106,10 +86,6 @@ pub use scan::{
 };
 #[cfg(feature = "database")]
 pub use scan::{InspectedFiles, SuspectFiles};
-#[cfg(feature = "database")]
-pub use scrub::{SCRUB_STEP_BYTES, Scrub};
-#[cfg(feature = "database")]
-pub use series::{SampleValues, SeriesStore, Thinning};
 pub use tidegate_wire::{ContentAddress, Digest, NotADigest, bulk::BlobPart};
 pub use tracking::{DATA_PROPERTY, PUBLISHES_PROPERTY};
 pub use tree::{FolderTree, MAX_TREE_BYTES, PathClash, TreeEntry, TreeError, TreeKind, TreeUnion};

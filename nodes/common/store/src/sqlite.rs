@@ -1,6 +1,6 @@
 //! Opens, reads and syncs SQLite databases, for both the blob store and the run history.
 
-pub(crate) mod checksums;
+pub mod checksums;
 
 use std::fs::OpenOptions;
 use std::io;
@@ -15,26 +15,26 @@ use tidegate_os::locked;
 use crate::StoreError;
 
 /// The schema and settings of a database.
-pub(crate) struct DatabaseFormat {
+pub struct DatabaseFormat {
     /// The SQL script that creates the tables. It must end by setting `user_version` to `version`.
-    pub(crate) schema: &'static str,
+    pub schema: &'static str,
     /// The newest schema version that this release supports.
-    pub(crate) version: i64,
+    pub version: i64,
     /// Upgrade scripts: the first one upgrades from version 1 to 2, and so on. Each must end by setting `user_version`.
-    pub(crate) upgrades: &'static [&'static str],
+    pub upgrades: &'static [&'static str],
     /// The SQL script for indexes and tables that later releases have added. They are created where they are missing,
     /// and do not change `version`, because older releases can write a database that has them.
-    pub(crate) indexes: &'static str,
+    pub indexes: &'static str,
     /// The value of SQLite's `synchronous` pragma.
-    pub(crate) synchronous: &'static str,
+    pub synchronous: &'static str,
     /// The number of pages in the write-ahead log above which a commit also checkpoints; 0 means never.
-    pub(crate) autocheckpoint: u32,
+    pub autocheckpoint: u32,
     /// Whether the database may have [`checksums`].
-    pub(crate) checks_pages: bool,
+    pub checks_pages: bool,
 }
 
 /// Opens the writing connection and creates the database if necessary.
-pub(crate) fn open_writer(path: &Path, format: &DatabaseFormat) -> Result<Connection, StoreError> {
+pub fn open_writer(path: &Path, format: &DatabaseFormat) -> Result<Connection, StoreError> {
     make_private(path)?;
     let wrap = |error| StoreError::database(path, error);
     let db = try_open_writer(path, format).map_err(wrap)?;
@@ -93,13 +93,13 @@ fn try_open_writer(path: &Path, format: &DatabaseFormat) -> rusqlite::Result<Con
 }
 
 /// Moves the write-ahead log into the database file and syncs it.
-pub(crate) fn checkpoint(db: &Connection, mode: &str) -> rusqlite::Result<()> {
+pub fn checkpoint(db: &Connection, mode: &str) -> rusqlite::Result<()> {
     db.query_row(&format!("PRAGMA wal_checkpoint({mode})"), [], |_| Ok(()))
 }
 
 /// Makes all commits durable. The sync goes through SQLite, because opening and closing the file directly would release
 /// all locks that SQLite holds on it in this process.
-pub(crate) fn sync(db: &Connection, format: &DatabaseFormat) -> rusqlite::Result<()> {
+pub fn sync(db: &Connection, format: &DatabaseFormat) -> rusqlite::Result<()> {
     db.pragma_update(None, "synchronous", "FULL")?;
     // With `FULL` a commit syncs the whole write-ahead log. SQLite syncs only if the commit writes a page; setting
     // `user_version` always writes the first page.
@@ -109,7 +109,7 @@ pub(crate) fn sync(db: &Connection, format: &DatabaseFormat) -> rusqlite::Result
 }
 
 /// Releases up to `pages` unused pages to the file system.
-pub(crate) fn release_pages(db: &Connection, pages: u32) -> rusqlite::Result<()> {
+pub fn release_pages(db: &Connection, pages: u32) -> rusqlite::Result<()> {
     let mut vacuum = db.prepare(&format!("PRAGMA incremental_vacuum({pages})"))?;
     let mut freed = vacuum.query([])?; // one row per page
     while freed.next()?.is_some() {}
@@ -117,7 +117,7 @@ pub(crate) fn release_pages(db: &Connection, pages: u32) -> rusqlite::Result<()>
 }
 
 /// Removes a database and its side files. Only for caches, whose content can be fetched again.
-pub(crate) fn delete(path: &Path) -> Result<(), StoreError> {
+pub fn delete(path: &Path) -> Result<(), StoreError> {
     for suffix in ["", "-wal", "-shm"] {
         let file = side_file(path, suffix);
         match std::fs::remove_file(&file) {
@@ -131,13 +131,13 @@ pub(crate) fn delete(path: &Path) -> Result<(), StoreError> {
 }
 
 /// Returns the path of the file with `suffix`, such as `-wal`, that SQLite keeps next to the database at `path`.
-pub(crate) fn side_file(path: &Path, suffix: &str) -> PathBuf {
+pub fn side_file(path: &Path, suffix: &str) -> PathBuf {
     let mut file = path.as_os_str().to_owned();
     file.push(suffix);
     file.into()
 }
 
-pub(crate) fn connect(path: &Path, access: OpenFlags, checks_pages: bool) -> rusqlite::Result<Connection> {
+pub fn connect(path: &Path, access: OpenFlags, checks_pages: bool) -> rusqlite::Result<Connection> {
     // Omit the URI flag, because a directory name may contain '?'. Disable the mutex, because only one thread uses a
     // connection at a time.
     let flags = access | OpenFlags::SQLITE_OPEN_NO_MUTEX;
@@ -146,14 +146,14 @@ pub(crate) fn connect(path: &Path, access: OpenFlags, checks_pages: bool) -> rus
 
 /// A pool of read-only connections.
 #[derive(Debug)]
-pub(crate) struct ReaderPool {
+pub struct ReaderPool {
     path: PathBuf,
     idle: Mutex<Vec<Connection>>,
     checks_pages: bool,
     /// A lock that each query holds for reading. It is held for writing while the database file is replaced.
     in_use: RwLock<()>,
     /// The first error that has shown the database to be damaged.
-    pub(crate) damage: Mutex<Option<StoreError>>,
+    pub damage: Mutex<Option<StoreError>>,
 }
 
 /// The maximum number of idle connections to keep. If more threads read at the same time, extra connections are opened
@@ -161,7 +161,7 @@ pub(crate) struct ReaderPool {
 const IDLE_READERS: usize = 8;
 
 impl ReaderPool {
-    pub(crate) fn new(path: PathBuf) -> Self {
+    pub fn new(path: PathBuf) -> Self {
         Self {
             path,
             idle: Mutex::default(),
@@ -172,17 +172,17 @@ impl ReaderPool {
     }
 
     /// Makes the pool verify page checksums, for a database that may have [`checksums`].
-    pub(crate) fn checking_pages(self) -> Self {
+    pub fn checking_pages(self) -> Self {
         Self { checks_pages: true, ..self }
     }
 
     /// Makes the pool use the connection `db`, for queries that come one after another.
-    pub(crate) fn starting_with(self, db: Connection) -> Self {
+    pub fn starting_with(self, db: Connection) -> Self {
         Self { idle: Mutex::new(vec![db]), ..self }
     }
 
     /// Records `error` if it is the first to indicate a damaged database. Returns `true` if `error` indicates damage.
-    pub(crate) fn note_damage(&self, error: &StoreError) -> bool {
+    pub fn note_damage(&self, error: &StoreError) -> bool {
         if error.is_damaged_database() {
             locked(&self.damage).get_or_insert_with(|| {
                 tracing::error!(%error, "a database is damaged");
@@ -193,7 +193,7 @@ impl ReaderPool {
     }
 
     /// Converts a SQLite error of this database to a `StoreError`, and records it if it indicates damage.
-    pub(crate) fn wrap_error(&self, error: rusqlite::Error) -> StoreError {
+    pub fn wrap_error(&self, error: rusqlite::Error) -> StoreError {
         let error = StoreError::database(&self.path, error);
         self.note_damage(&error);
         error
@@ -201,21 +201,18 @@ impl ReaderPool {
 
     /// Waits for the queries in progress, and closes all connections. New queries fail until the returned guard is
     /// dropped.
-    pub(crate) fn exclude_readers(&self) -> RwLockWriteGuard<'_, ()> {
+    pub fn exclude_readers(&self) -> RwLockWriteGuard<'_, ()> {
         let excluded = self.in_use.write().unwrap_or_else(PoisonError::into_inner);
         self.close();
         excluded
     }
 
-    pub(crate) fn path(&self) -> &Path {
+    pub fn path(&self) -> &Path {
         &self.path
     }
 
     /// Runs a query on a pooled connection.
-    pub(crate) fn read<T>(
-        &self,
-        query: impl FnOnce(&Connection) -> rusqlite::Result<T>,
-    ) -> Result<T, StoreError> {
+    pub fn read<T>(&self, query: impl FnOnce(&Connection) -> rusqlite::Result<T>) -> Result<T, StoreError> {
         // Blocking on the lock could deadlock, because one query may run inside another.
         let in_use = self.in_use.try_read();
         if matches!(in_use, Err(TryLockError::WouldBlock)) {
@@ -237,11 +234,11 @@ impl ReaderPool {
     }
 
     /// Closes the idle connections. The writer must close last, because the last connection cleans up the side files.
-    pub(crate) fn close(&self) {
+    pub fn close(&self) {
         self.idle.lock().unwrap_or_else(PoisonError::into_inner).clear();
     }
 
-    pub(crate) fn open(&self) -> rusqlite::Result<Connection> {
+    pub fn open(&self) -> rusqlite::Result<Connection> {
         let db = connect(&self.path, OpenFlags::SQLITE_OPEN_READ_ONLY, self.checks_pages)?;
         db.busy_timeout(Duration::from_secs(10))?;
         db.set_prepared_statement_cache_capacity(64);

@@ -1,13 +1,11 @@
 //! What runs have measured. The names and the search language are here, because clients need them too; the tables are
-//! part of history.
+//! in `tidegate-history`.
 
 mod filter;
 mod order;
 
 use tidegate_types::ids::RunId;
 
-#[cfg(feature = "database")]
-pub use crate::history::tracking::*;
 pub use filter::{FilterError, KeyKind, SearchFilter, SearchKey, SearchSchema, SearchValue};
 pub use order::SearchOrder;
 
@@ -52,7 +50,7 @@ pub const RUN_STATES: [(&str, &str); 5] = [
 ];
 
 /// The prefix of the id of a job's own tracked run.
-pub(crate) const JOB_PREFIX: &str = "71de6a7e";
+pub const JOB_PREFIX: &str = "71de6a7e";
 
 /// Returns the id of a job's own tracked run. `element` is 0 unless the job is an array. Nodes compute the id without a
 /// request to a controller.

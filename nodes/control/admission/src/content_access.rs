@@ -10,11 +10,12 @@ use crate::reference::{ContentReference, content_of_job, list_shared_content, pa
 use crate::request_scope::RequestScope;
 use std::collections::HashSet;
 use tidegate_controller::{Stopping, Uploader};
+use tidegate_history::{ContentRules, HeldContent};
 use tidegate_scheduler::access::{AccessRole, SERVER_USER, principal};
 use tidegate_scheduler::asset::{AssetKind, KeptBlob};
 use tidegate_scheduler::state::assets::AssetVersion;
 use tidegate_scheduler::state::users::Users;
-use tidegate_store::{ContentRules, Digest, HeldContent};
+use tidegate_store::Digest;
 
 impl Admission {
     /// Records that `user` has uploaded the blobs `digests`: for a workspace, or else for the user alone.

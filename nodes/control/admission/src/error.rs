@@ -6,12 +6,13 @@ use std::io;
 use std::path::PathBuf;
 use thiserror::Error;
 use tidegate_controller::{BlobError, IncompleteHistory, SecretError, Stopping};
+use tidegate_history::HistoryError;
 use tidegate_provider::UnknownVmSize;
 use tidegate_scheduler::Refusal;
 use tidegate_scheduler::limits::agreed::BODY_BYTES;
 use tidegate_scheduler::state::pools::THIS_MACHINE;
 use tidegate_spec::{ImageName, OutsideForbidden, SpecError};
-use tidegate_store::{Digest, HistoryError, MAX_TREE_BYTES, ScanError, StoreError, TreeError};
+use tidegate_store::{Digest, MAX_TREE_BYTES, ScanError, StoreError, TreeError};
 
 const UPLOAD: &str = "upload a directory as a tar or zip file with `POST /api/v1/folders`, or a file with \
     `PUT /api/v1/blobs/DIGEST`, and use its address: `tree:sha256-…` for a directory, `blob:sha256-…` for a file. \

@@ -2,10 +2,11 @@
 
 use crate::error::{AdmissionError, AdmissionFault, PathError};
 use serde_json::Value;
+use tidegate_history::HeldContent;
 use tidegate_spec::{
     CommandJob, DataAddress, DataPath, EnvironmentRef, JobInput, JobProgram, PipelineDocument, PipelinePlan,
 };
-use tidegate_store::{ContentAddress, Digest, HeldContent};
+use tidegate_store::{ContentAddress, Digest};
 
 /// Content in the blob store that a job refers to.
 #[derive(Clone, Debug, PartialEq, Eq)]

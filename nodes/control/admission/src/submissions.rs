@@ -30,6 +30,7 @@ use crate::vm_gpus::match_vm_gpus;
 use crate::{local_inputs, model_inputs, programs, serverless};
 use std::sync::{Arc, Mutex};
 use tidegate_api::SubmitRequest;
+use tidegate_history::HeldContent;
 use tidegate_os::locked;
 use tidegate_scheduler::access::AccessRole;
 use tidegate_scheduler::command::Submit;
@@ -38,7 +39,6 @@ use tidegate_scheduler::policy::Serverless;
 use tidegate_scheduler::state::DEFAULT_WORKSPACE;
 use tidegate_scheduler::{Refusal, State};
 use tidegate_spec::{CommandJob, PipelinePlan};
-use tidegate_store::HeldContent;
 
 /// The job key of a project's lock file. The command line uploads a long lock file with a real run, and sends only its
 /// address with a dry run.

@@ -17,10 +17,11 @@ use crate::handles::Handles;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, OnceLock};
 use tidegate_api::{BlockageSubject, DamageView, DamagedFileView, DamagedFiles, RepairState};
+use tidegate_history::{BlobUser, ContentOfJob, HeldContent};
 use tidegate_os::locked;
 use tidegate_scheduler::asset::AssetKind;
 use tidegate_scheduler::state::assets::AssetVersion;
-use tidegate_store::{BlobUser, ContentOfJob, Digest, HeldContent, StoreError};
+use tidegate_store::{Digest, StoreError};
 use tokio::sync::Notify;
 
 /// The maximum number of files that a `DamageView` names for each group.

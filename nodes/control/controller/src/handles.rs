@@ -23,13 +23,13 @@ use actix::Addr;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
+use tidegate_history::RunHistory;
 use tidegate_scheduler::Input;
 use tidegate_scheduler::controllers::Roster;
 use tidegate_scheduler::event::Event;
 use tidegate_scheduler::ids::{ContentId, ControllerId};
 use tidegate_scheduler::state::authority::Authority;
 use tidegate_scheduler::state::users::Users;
-use tidegate_store::RunHistory;
 use tidegate_wire::Digest;
 use tokio::sync::{Semaphore, broadcast, watch};
 

@@ -114,5 +114,5 @@ pub(crate) struct FlushHistory(pub(crate) Option<u64>);
 #[derive(Message)]
 #[rtype(result = "()")]
 pub(crate) struct PinHistory(
-    pub(crate) oneshot::Sender<Result<tidegate_store::PinnedHistory, crate::NoBackup>>,
+    pub(crate) oneshot::Sender<Result<tidegate_history::PinnedHistory, crate::NoBackup>>,
 );

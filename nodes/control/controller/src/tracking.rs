@@ -7,10 +7,10 @@
 use crate::controller::Controller;
 use std::collections::VecDeque;
 use thiserror::Error;
+use tidegate_history::tracking::{TrackingRefusal, TrackingRequest, TrackingVerdict};
 use tidegate_os::locked;
 use tidegate_scheduler::Refusal;
 use tidegate_scheduler::command::ClientCommand;
-use tidegate_store::tracking::{TrackingRefusal, TrackingRequest, TrackingVerdict};
 use tidegate_wire::peer::MAX_COMMAND;
 use tokio::sync::oneshot;
 

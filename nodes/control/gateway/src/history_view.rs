@@ -4,6 +4,7 @@ use crate::app::{App, run_blocking};
 use crate::problem::{ApiError, internal};
 use std::collections::{BTreeMap, BTreeSet};
 use tidegate_api::format_wall;
+use tidegate_history::{EventFilter, RunHistory};
 pub(crate) use tidegate_reconcile::runs::history::{
     HistoryAttempt, exit_code, load_attempts, run, silent_attempt,
 };
@@ -13,7 +14,6 @@ use tidegate_scheduler::ids::{Fence, RunId, Slot};
 use tidegate_scheduler::message::{End, StopCause};
 use tidegate_scheduler::time::Millis;
 use tidegate_spec::ArrayIndices;
-use tidegate_store::{EventFilter, RunHistory};
 use tidegate_wire::artifacts::Artifacts;
 use tidegate_wire::note::{Note, NoteKind};
 

@@ -15,12 +15,13 @@ use tidegate_api::{Finding, Problem, UnknownWord};
 use tidegate_controller::{
     BlobError, IncompleteHistory, InviteError, MachineError, NotCaughtUp, SecretError, Stopping,
 };
+use tidegate_history::HistoryError;
 use tidegate_reconcile::{ReconcileError, ReconcileFault};
 use tidegate_scheduler::Refusal;
 use tidegate_scheduler::action::Hint;
 use tidegate_spec::changes::JobChangeError;
 use tidegate_spec::{SpecError, hide_passwords};
-use tidegate_store::{HistoryError, StoreError};
+use tidegate_store::StoreError;
 
 const NOT_LEADER: &str = "not-leader";
 const UNCERTAIN: &str = "uncertain";

@@ -4,13 +4,13 @@ use crate::problem::ApiResult;
 use crate::vocabulary;
 use std::collections::{BTreeMap, BTreeSet};
 use tidegate_api::{PoolStalls, format_wall};
+use tidegate_history::{EventFilter, RunHistory};
 use tidegate_scheduler::State;
 use tidegate_scheduler::duration::span;
 use tidegate_scheduler::event::What;
 use tidegate_scheduler::ids::{RunId, Slot};
 use tidegate_scheduler::stall::{StallAction, StallRule};
 use tidegate_scheduler::state::elements::ElementState;
-use tidegate_store::{EventFilter, RunHistory};
 
 /// Returns the notes for `run show` about an element that is stalled or whose GPUs are idle.
 pub(crate) fn notes(state: &State, slot: Slot) -> Vec<String> {

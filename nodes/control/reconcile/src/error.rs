@@ -6,12 +6,13 @@ use tidegate_admission::shares::ShareRefusal;
 use tidegate_admission::{AdmissionError, AdmissionFault};
 use tidegate_api::format_size;
 use tidegate_controller::{BlobError, IncompleteHistory, NotCaughtUp, SecretError, Stopping, TrackError};
+use tidegate_history::HistoryError;
+use tidegate_history::tracking::TrackingRefusal;
 use tidegate_scheduler::Refusal;
 use tidegate_scheduler::state::DEFAULT_WORKSPACE;
 use tidegate_scheduler::state::workspaces::StorageLimit;
 use tidegate_spec::hide_passwords;
-use tidegate_store::tracking::TrackingRefusal;
-use tidegate_store::{HistoryError, StoreError};
+use tidegate_store::StoreError;
 
 pub type ReconcileResult<T> = Result<T, ReconcileError>;
 

@@ -5,8 +5,8 @@ use crate::services::{Services, run_blocking};
 use crate::supervision::health::LoopMonitor;
 use std::time::{Duration, Instant};
 use tidegate_admission::content_of_job;
+use tidegate_history::StorageMeter;
 use tidegate_scheduler::Core;
-use tidegate_store::StorageMeter;
 use tokio::time::sleep;
 
 const SHORTEST_PAUSE: Duration = Duration::from_secs(60);

@@ -9,11 +9,11 @@ use crate::supervision::health::LoopMonitor;
 use crate::supervision::reconciliation::Reconciliation;
 use futures_util::future::join_all;
 use std::time::{Duration, Instant};
+use tidegate_history::RunHistory;
 use tidegate_scheduler::command::ClientCommand;
 use tidegate_scheduler::ids::RunId;
 use tidegate_scheduler::time::Millis;
 use tidegate_scheduler::{Core, Limits, Refusal, State};
-use tidegate_store::RunHistory;
 
 const PAUSE: Duration = Duration::from_secs(30);
 /// The interval at which the runs that have stayed are checked again, since the date of a `run keep` may have passed.

@@ -7,9 +7,9 @@ use crate::supervision::reconciliation::Reconciliation;
 use std::collections::BTreeMap;
 use std::time::Duration;
 use tidegate_controller::{Controller, wall};
+use tidegate_history::SampleValues;
 use tidegate_scheduler::ids::{Fence, PoolId};
 use tidegate_scheduler::{Core, State};
-use tidegate_store::SampleValues;
 use tidegate_wire::usage::{AttemptUsage, GpuUsage};
 use tokio::time::sleep;
 

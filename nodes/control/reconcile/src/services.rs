@@ -10,13 +10,13 @@ use std::sync::Arc;
 use tidegate_admission::shares::{budgets, on_thread};
 use tidegate_admission::{Admission, AdmissionConfig, content_of_job, content_of_version};
 use tidegate_controller::{ContentReaders, Controller};
+use tidegate_history::SeriesStore;
 use tidegate_oidc::{OidcIssuer, SignInSettings};
 use tidegate_os::erased::erase;
 use tidegate_scheduler::access::Requester;
 use tidegate_scheduler::command::{ClientCommand, Command, Entry};
 use tidegate_scheduler::{Core, Outcome};
 use tidegate_spec::OutsideAccess;
-use tidegate_store::SeriesStore;
 
 /// The functions that find the content of jobs and assets.
 pub const CONTENT_READERS: ContentReaders =

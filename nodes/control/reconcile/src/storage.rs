@@ -9,9 +9,9 @@ use crate::supervision::health::LoopMonitor;
 use crate::supervision::reconciliation::Reconciliation;
 use std::time::{Duration, Instant};
 use tidegate_admission::{content_of_job, content_of_version};
+use tidegate_history::{StorageMeter, WorkspaceStorage};
 use tidegate_scheduler::Core;
 use tidegate_scheduler::command::ClientCommand;
-use tidegate_store::{StorageMeter, WorkspaceStorage};
 use tokio::time::sleep;
 
 const SHORTEST_PAUSE: Duration = Duration::from_secs(2);

@@ -9,6 +9,7 @@ use std::collections::BTreeMap;
 use tally::{HOUR_MILLIS, WasteTally};
 use tidegate_api::{ReservedHours, WasteReport, WasteRow};
 use tidegate_controller::{Controller, wall};
+use tidegate_history::{AttemptRow, RunHistory};
 use tidegate_scheduler::State;
 use tidegate_scheduler::access::principal;
 use tidegate_scheduler::allowance::Period;
@@ -18,7 +19,6 @@ use tidegate_scheduler::sorting::CompactSort;
 use tidegate_scheduler::state::quota::Now;
 use tidegate_scheduler::state::runs::Run;
 use tidegate_scheduler::time::WallMicros;
-use tidegate_store::{AttemptRow, RunHistory};
 use tidegate_wire::artifacts::Artifacts;
 use tidegate_wire::usage::AttemptUsage;
 

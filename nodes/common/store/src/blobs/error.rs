@@ -11,7 +11,7 @@ use crate::sqlite::checksums;
 
 impl StoreError {
     /// Wraps an error of the database at `path`. Returns [`DiskFull`](Self::DiskFull) if that was the reason.
-    pub(crate) fn database(path: &Path, source: rusqlite::Error) -> Self {
+    pub fn database(path: &Path, source: rusqlite::Error) -> Self {
         if source.sqlite_error().is_some_and(|error| error.extended_code.get() == checksums::IOERR_DATA) {
             return Self::damaged_database(path, "a page does not match its checksum");
         }
@@ -54,7 +54,7 @@ impl StoreError {
     }
 }
 
-pub(crate) fn shows_damage(error: &rusqlite::Error) -> bool {
+pub fn shows_damage(error: &rusqlite::Error) -> bool {
     matches!(error.sqlite_error_code(), Some(ErrorCode::DatabaseCorrupt | ErrorCode::NotADatabase))
 }
 

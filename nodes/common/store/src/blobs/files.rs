@@ -404,7 +404,7 @@ pub(super) fn place_in(folder: &Path, digest: &Digest) -> PathBuf {
 }
 
 /// Syncs a folder, which makes its file names durable.
-pub(crate) fn sync_folder(folder: &Path) -> Result<(), StoreError> {
+pub fn sync_folder(folder: &Path) -> Result<(), StoreError> {
     tidegate_os::atomic_file::sync_folder(folder)
         .map_err(|error| StoreError::io("sync the directory", folder, error))
 }

@@ -141,17 +141,17 @@ impl BlobStore {
 
     /// Returns `true` if a client may be about to refer to the large blob `digest`, or a backup may be about to send
     /// it.
-    pub(crate) fn is_wanted(&self, digest: &Digest) -> bool {
+    pub fn is_wanted(&self, digest: &Digest) -> bool {
         self.inner.files.is_wanted(digest)
     }
 
     /// Forgets that a client wanted a large blob, unless that was within the last `age`.
-    pub(crate) fn forget_wanted(&self, digest: &Digest, age: Duration) {
+    pub fn forget_wanted(&self, digest: &Digest, age: Duration) {
         self.inner.files.forget_wanted(digest, age);
     }
 
     /// Removes a large blob, however recently it was stored, unless it is wanted. Returns `true` if it is gone.
-    pub(crate) fn remove_unless_wanted(&self, digest: &Digest) -> Result<bool, StoreError> {
+    pub fn remove_unless_wanted(&self, digest: &Digest) -> Result<bool, StoreError> {
         self.inner.files.remove_unless_wanted(digest)
     }
 

@@ -15,7 +15,7 @@ use rusqlite::{Connection, OpenFlags, ffi};
 
 const VFS_NAME: &CStr = c"tidegate-checksums";
 /// The page size in bytes, which is SQLite's default. A database with another page size gets no checksums.
-pub(crate) const PAGE_BYTES: usize = 4096;
+pub const PAGE_BYTES: usize = 4096;
 const TRAILER_BYTES: usize = 8;
 const SECTOR_BYTES: usize = 512;
 /// The length of the part of the database header that ends with the number of reserved bytes.
@@ -51,14 +51,14 @@ pub(crate) fn open(path: &Path, flags: OpenFlags) -> rusqlite::Result<Connection
 }
 
 /// Returns `true` if the database file of `db`, a connection from [`open`], has checksums.
-pub(crate) fn has_checksums(db: &Connection) -> rusqlite::Result<bool> {
+pub fn has_checksums(db: &Connection) -> rusqlite::Result<bool> {
     let file = find_file(db)?;
     // SAFETY: the file belongs to `db`, which is borrowed and used by one thread.
     Ok(unsafe { detect_checksums(file) })
 }
 
 /// Rewrites a database so that its pages have checksums.
-pub(crate) fn add_checksums(db: &Connection) -> rusqlite::Result<()> {
+pub fn add_checksums(db: &Connection) -> rusqlite::Result<()> {
     let mut reserved = TRAILER_BYTES as c_int;
     // SAFETY: this operation takes a pointer to an integer.
     unsafe { control_file(db, ffi::SQLITE_FCNTL_RESERVE_BYTES, (&raw mut reserved).cast()) }?;
@@ -71,7 +71,7 @@ pub(crate) fn add_checksums(db: &Connection) -> rusqlite::Result<()> {
 
 /// Verifies `count` pages of the file by reading them, starting at the zero-based page `first`. Returns `true` if more
 /// pages may follow. Nothing may write to the file meanwhile.
-pub(crate) fn check_pages(db: &Connection, first: u64, count: u64) -> rusqlite::Result<bool> {
+pub fn check_pages(db: &Connection, first: u64, count: u64) -> rusqlite::Result<bool> {
     let file = find_file(db)?;
     let mut page = [0_u8; PAGE_BYTES];
     for number in first..first + count {

@@ -49,7 +49,7 @@ impl SearchOrder {
     }
 
     /// Returns the sort keys, each with a flag that is `true` for descending order.
-    pub(crate) fn clauses(&self) -> &[(SearchKey, bool)] {
+    pub fn clauses(&self) -> &[(SearchKey, bool)] {
         &self.0
     }
 
@@ -63,7 +63,7 @@ impl SearchOrder {
 
     /// Compares two items by their values for [`keys`](Self::keys). In both directions numbers come first, then texts, then
     /// NaN, then items without the value.
-    pub(crate) fn compare(&self, a: &[Option<SearchValue>], b: &[Option<SearchValue>]) -> Ordering {
+    pub fn compare(&self, a: &[Option<SearchValue>], b: &[Option<SearchValue>]) -> Ordering {
         let mut orders = self.0.iter().zip(a.iter().zip(b)).map(|((key, is_descending), (a, b))| {
             let a = rank(key, a.as_ref());
             let b = rank(key, b.as_ref());

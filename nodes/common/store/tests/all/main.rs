@@ -2,6 +2,5 @@
 
 mod checkpoints;
 mod crash;
-mod damage;
 mod disk_full;
 mod git_excludes;

@@ -12,8 +12,8 @@ use crate::transfer_error::TransferError;
 use actix::{Actor, ActorFutureExt, AsyncContext, Context, Handler, SpawnHandle, WrapFuture};
 use std::sync::Arc;
 use std::time::Duration;
+use tidegate_history::RunHistory;
 use tidegate_scheduler::event::{Event, What};
-use tidegate_store::RunHistory;
 use tokio::sync::mpsc::{UnboundedSender, unbounded_channel};
 
 /// How often blobs without a run are removed.

@@ -5,7 +5,8 @@ use crate::damage::repair::repair;
 use crate::handles::Handles;
 use crate::transfer_error::{TransferError, run_blocking};
 use std::sync::Arc;
-use tidegate_store::{BlobInfo, BlobStore, Digest, HistoryError, PinnedView};
+use tidegate_history::{HistoryError, PinnedView};
+use tidegate_store::{BlobInfo, BlobStore, Digest};
 
 pub(super) struct BackupContent {
     pub(super) blobs: Vec<BlobInfo>,

@@ -11,6 +11,7 @@ use crate::start::durable_state::DurableState;
 use crate::start::error::StartError;
 use std::os::unix::fs::MetadataExt;
 use std::{fs, io};
+use tidegate_history::RunHistory;
 use tidegate_os::atomic_file::{self, Durability, PRIVATE};
 use tidegate_scheduler::State;
 use tidegate_scheduler::command::Entry;
@@ -20,7 +21,6 @@ use tidegate_scheduler::consensus::{
 use tidegate_scheduler::event::Event;
 use tidegate_scheduler::ids::ControllerId;
 use tidegate_scheduler::version::{self, Unsupported};
-use tidegate_store::RunHistory;
 
 const STAMP: &str = "started";
 const STAMP_TIME: &str = "started.time";

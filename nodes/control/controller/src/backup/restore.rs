@@ -15,12 +15,13 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use thiserror::Error;
 use tidegate_api::LostFileView;
+use tidegate_history::RunHistory;
 use tidegate_os::atomic_file::{self, Durability, PRIVATE};
 use tidegate_scheduler::State;
 use tidegate_scheduler::event::Event;
 use tidegate_store::{
-    BackupContents, BackupError, BackupProgress, BackupSubject, BlobStore, Digest, RunHistory, StoreError,
-    StoreOptions, StoredBackup,
+    BackupContents, BackupError, BackupProgress, BackupSubject, BlobStore, Digest, StoreError, StoreOptions,
+    StoredBackup,
 };
 use tidegate_transport::tls::ClusterCa;
 

@@ -3,10 +3,10 @@
 use crate::core_handle::CoreHandle;
 use crate::messages::CoreMessage;
 use std::sync::mpsc::channel;
+use tidegate_history::{BlobRoot, RunHistory};
 use tidegate_scheduler::Core;
 use tidegate_scheduler::asset::{AssetKind, KeptBlob};
 use tidegate_scheduler::state::assets::{AssetVersion, Assets};
-use tidegate_store::{BlobRoot, RunHistory};
 
 /// Registers the blobs of each asset version as roots with `history`, so that they are kept for as long as the version
 /// exists.

@@ -4,8 +4,8 @@
 use crate::core_handle::CoreHandle;
 use crate::messages::CoreMessage;
 use std::sync::mpsc::channel;
+use tidegate_history::{BlobRoot, RunHistory};
 use tidegate_scheduler::{Core, State};
-use tidegate_store::{BlobRoot, RunHistory};
 
 pub(crate) fn keep_code_times(history: &RunHistory, core: &CoreHandle) {
     let core = core.clone();

@@ -6,10 +6,10 @@ use crate::messages::CoreMessage;
 use std::collections::HashSet;
 use std::sync::Arc;
 use std::sync::mpsc::channel;
+use tidegate_history::RunHistory;
 use tidegate_scheduler::Core;
 use tidegate_scheduler::ids::RunId;
 use tidegate_scheduler::time::Millis;
-use tidegate_store::RunHistory;
 
 /// Removes the outputs of ended runs after `retention.outputs_days`, if that is set.
 pub(crate) fn expire_outputs(history: &RunHistory, core: &CoreHandle, settings: Arc<LiveSettings>) {

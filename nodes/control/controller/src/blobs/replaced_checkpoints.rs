@@ -5,8 +5,9 @@ use crate::replicate::blobs::ReplicatedBlobs;
 use std::collections::{BTreeMap, HashSet};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
+use tidegate_history::{HistoryError, RunHistory};
 use tidegate_scheduler::event::{Event, What};
-use tidegate_store::{Digest, HistoryError, RunHistory};
+use tidegate_store::Digest;
 use tokio::sync::mpsc::UnboundedReceiver;
 
 /// The interval at which files are checked again if they could not be freed because a client had requested them.

@@ -12,8 +12,9 @@ use crate::transfer_error::{TransferError, run_blocking};
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use thiserror::Error;
+use tidegate_history::{BlobRoot, RunHistory};
 use tidegate_scheduler::command::{ClientCommand, ConfigCommand};
-use tidegate_store::{BlobRoot, Digest, RunHistory, StoreError};
+use tidegate_store::{Digest, StoreError};
 
 /// The reason why a loss cannot be acknowledged.
 #[derive(Debug, Error)]

@@ -7,9 +7,10 @@ use crate::transfer_error::{TransferError, run_blocking};
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
 use std::time::Duration;
+use tidegate_history::{BlobUser, BlobUses, HistoryError, RunHistory};
 use tidegate_os::locked;
 use tidegate_scheduler::state::assets::Assets;
-use tidegate_store::{BlobUser, BlobUses, Digest, HistoryError, RunHistory};
+use tidegate_store::Digest;
 use tokio::time::timeout;
 
 /// The delay before the first repair, which gives the other controllers time to connect.

@@ -7,9 +7,10 @@ use serde::{Deserialize, Serialize};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
+use tidegate_history::{SCRUB_STEP_BYTES, Scrub};
 use tidegate_os::atomic_file::{self, Durability, PRIVATE};
 use tidegate_os::locked;
-use tidegate_store::{Digest, SCRUB_STEP_BYTES, Scrub};
+use tidegate_store::Digest;
 use tokio::time::{Instant, sleep};
 
 /// The delay before the first check whether a scrub is due. A controller that has just started has more urgent work.

@@ -3,7 +3,7 @@
 use crate::links::peers::Peers;
 use crate::transfer_error::{TransferError, run_blocking};
 use std::time::Duration;
-use tidegate_store::{CopyChunk, HistoryError, RunHistory};
+use tidegate_history::{CopyChunk, HistoryError, RunHistory};
 use tidegate_transport::bulk::BulkStream;
 use tidegate_transport::link::Link;
 use tidegate_wire::history::CopyCursor;

@@ -4,9 +4,10 @@ use crate::config::ControllerConfig;
 use crate::disk::{DataFolder, DurableLog, LogOptions, SnapshotStore};
 use crate::membership::{self, Membership};
 use crate::start::error::StartError;
+use tidegate_history::RunHistory;
 use tidegate_scheduler::State;
 use tidegate_scheduler::consensus::Restored;
-use tidegate_store::{BlobStore, RunHistory};
+use tidegate_store::BlobStore;
 
 /// The log, the snapshots and the state restored from them.
 pub(crate) struct DurableState {

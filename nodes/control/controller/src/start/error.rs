@@ -5,9 +5,10 @@ use crate::links::network::NetworkError;
 use crate::membership::MembershipError;
 use std::path::PathBuf;
 use thiserror::Error;
+use tidegate_history::HistoryError;
 use tidegate_scheduler::consensus::ConsensusError;
 use tidegate_scheduler::state::snapshot::ImageError;
-use tidegate_store::{HistoryError, StoreError};
+use tidegate_store::StoreError;
 
 /// The reason why a controller did not start.
 #[derive(Debug, Error)]

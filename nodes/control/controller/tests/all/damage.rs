@@ -3,8 +3,8 @@
 use crate::group::{free_addresses, install_and_start, start_controller, wait_for_history, wait_for_leader};
 use crate::support::{pool, submit};
 use tidegate_controller::create_cluster;
+use tidegate_history::RunFilter;
 use tidegate_scheduler::Limits;
-use tidegate_store::RunFilter;
 
 #[test]
 fn a_flipped_bit_in_history_is_repaired_while_runs_are_submitted() {
@@ -29,7 +29,7 @@ fn a_flipped_bit_in_history_is_repaired_while_runs_are_submitted() {
         // Opening the database checkpoints its write-ahead log into the main file.
         let file = data(2).join("store/history.db");
         let blobs = tidegate_store::BlobStore::open(temp.path().join("blobs"), Default::default()).unwrap();
-        drop(tidegate_store::RunHistory::open(&file, blobs).unwrap());
+        drop(tidegate_history::RunHistory::open(&file, blobs).unwrap());
         let mut bytes = std::fs::read(&file).unwrap();
         let places: Vec<usize> = (0..bytes.len()).filter(|at| bytes[*at..].starts_with(b"needle")).collect();
         assert!(!places.is_empty());

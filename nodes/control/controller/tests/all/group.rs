@@ -5,11 +5,11 @@ use std::net::{SocketAddr, UdpSocket};
 use std::path::Path;
 use std::time::Duration;
 use tidegate_controller::{ControllerConfig, JoinBundle, RunningController, create_cluster, start};
+use tidegate_history::RunFilter;
 use tidegate_scheduler::command::ClientCommand;
 use tidegate_scheduler::ids::{ControllerId, RequestKey};
 use tidegate_scheduler::version;
 use tidegate_scheduler::{Limits, Outcome, Refusal};
-use tidegate_store::RunFilter;
 
 /// The time limit of each wait, far above the usual time.
 const TIME_LIMIT: Duration = Duration::from_secs(30);

@@ -2,8 +2,9 @@
 
 use crate::support::{config, pool, submit};
 use tidegate_controller::{RunningController, StartError, start};
+use tidegate_history::RunFilter;
 use tidegate_scheduler::{Limits, Outcome, Refusal, version};
-use tidegate_store::{Digest, RunFilter};
+use tidegate_store::Digest;
 
 async fn runs(running: &RunningController) -> Vec<String> {
     let names = |core: &tidegate_scheduler::Core| {

@@ -5,10 +5,10 @@ use crate::problem::ApiResult;
 use std::collections::{BTreeMap, BTreeSet};
 use tidegate_api::{BlockageSubject, ConditionView, Severity, TakeoverEffect, TakeoverRun};
 use tidegate_controller::{IncidentBatch, name_machine};
+use tidegate_history::HistoryError;
 use tidegate_scheduler::State;
 use tidegate_scheduler::event::{NodeChange, What};
 use tidegate_scheduler::ids::{ControllerId, Fence, NodeId, RunId};
-use tidegate_store::HistoryError;
 
 /// The maximum number of runs that one event names.
 const NAMED: usize = 5;

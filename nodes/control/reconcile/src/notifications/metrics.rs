@@ -3,10 +3,11 @@
 use crate::error::{ReconcileResult, internal};
 use crate::runs::history;
 use crate::services::Services;
+use tidegate_history::tracking::ItemKind;
 use tidegate_scheduler::State;
 use tidegate_scheduler::ids::RunId;
 use tidegate_spec::ArrayIndices;
-use tidegate_store::tracking::{ItemKind, job_run_id};
+use tidegate_store::tracking::job_run_id;
 
 const METRICS: usize = 20;
 

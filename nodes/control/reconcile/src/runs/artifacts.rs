@@ -9,8 +9,8 @@ use crate::runs::{history, outputs};
 use crate::services::Services;
 use crate::trees::sweep::resolve::find_results;
 use std::collections::BTreeSet;
+use tidegate_history::tracking::{DEFAULT_EXPERIMENT, ItemKind, StoredFile, TrackedItem, ValueKind};
 use tidegate_scheduler::asset::{AssetKind, KeptBlob};
-use tidegate_store::tracking::{DEFAULT_EXPERIMENT, ItemKind, StoredFile, TrackedItem, ValueKind};
 use tidegate_store::{Digest, FolderTree, TreeEntry, TreeKind};
 
 /// The folder that contains the files of registered models. These files never change.

@@ -16,6 +16,8 @@ use tidegate_admission::{RequestScope, may_read_private};
 use tidegate_api::{
     MetricValue, OutputView, ResumePoint, RunState, SaveList, SaveView, Timestamp, format_wall,
 };
+use tidegate_history::RunHistory;
+use tidegate_history::tracking::is_loss;
 use tidegate_scheduler::access::{Requester, SERVER_USER};
 use tidegate_scheduler::ids::{RunId, Slot};
 use tidegate_scheduler::time::WallMicros;
@@ -23,8 +25,7 @@ use tidegate_spec::CommandJob;
 use tidegate_store::checkpoint::{
     CheckpointRecord, CheckpointSave, Resumable, SaveStatus, SavedEntry, find_save, resumable,
 };
-use tidegate_store::tracking::is_loss;
-use tidegate_store::{ContentAddress, Digest, FolderTree, RunHistory, SuspectFiles};
+use tidegate_store::{ContentAddress, Digest, FolderTree, SuspectFiles};
 
 /// The name of the checkpoint among the outputs of a run, unless its job has an output of that name.
 pub(crate) const NAME: &str = "checkpoint";

@@ -7,13 +7,14 @@ use crate::runs::history;
 use crate::runs::live::LiveRun;
 use crate::services::Services;
 use tidegate_api::Timestamp;
+use tidegate_history::tracking::{Divergence, LoggedPoint, is_loss};
 use tidegate_scheduler::access::Requester;
 use tidegate_scheduler::action::in_workspace;
 use tidegate_scheduler::command::{ClientCommand, NotificationCommand, RunAnnouncement, WebhookCommand};
 use tidegate_scheduler::ids::Slot;
 use tidegate_scheduler::time::WallMicros;
 use tidegate_spec::ArrayIndices;
-use tidegate_store::tracking::{Divergence, LoggedPoint, is_loss, job_of_run_id};
+use tidegate_store::tracking::job_of_run_id;
 
 const EVENT: &str = "run.diverged";
 /// The number of elements of an array that get a note of their own.

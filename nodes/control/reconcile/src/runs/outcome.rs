@@ -13,11 +13,11 @@ use crate::trees::sweep::facts::SweepSnapshot;
 use failures::RunFailures;
 use serde_json::{Map, Value};
 use tidegate_api::{BestTrial, RunOutcome, RunState, TrialState};
+use tidegate_history::{EventFilter, RunHistory, RunRow};
 use tidegate_scheduler::event::What;
 use tidegate_scheduler::ids::RunId;
 use tidegate_scheduler::state::DEFAULT_WORKSPACE;
 use tidegate_spec::{hide_passwords, short_number};
-use tidegate_store::{EventFilter, RunHistory, RunRow};
 
 /// The number of a run's latest events that are searched for the reason of its cancellation.
 const SEARCHED_EVENTS: u32 = 10;

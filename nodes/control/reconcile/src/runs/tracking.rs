@@ -5,12 +5,13 @@ use crate::rights::attempt_of;
 use crate::runs::history;
 use crate::services::Services;
 use tidegate_controller::TrackError;
+use tidegate_history::tracking::ItemKind::{self, Run};
+use tidegate_history::tracking::{
+    TrackedItem, TrackingAuthor, TrackingChange, TrackingRefusal, TrackingRequest,
+};
 use tidegate_scheduler::access::{AccessRole, Requester};
 use tidegate_scheduler::version::OLDEST;
-use tidegate_store::tracking::ItemKind::{self, Run};
-use tidegate_store::tracking::{
-    TrackedItem, TrackingAuthor, TrackingChange, TrackingRefusal, TrackingRequest, job_of_run_id, job_run_id,
-};
+use tidegate_store::tracking::{job_of_run_id, job_run_id};
 
 pub fn is_id(text: &str) -> bool {
     text.len() == 32 && text.bytes().all(|digit| digit.is_ascii_hexdigit())

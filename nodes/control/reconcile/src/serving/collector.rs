@@ -14,11 +14,11 @@ use serde_json::{Value, json};
 use std::time::Duration;
 use tidegate_admission::{SubmitPurpose, check_data};
 use tidegate_api::{AssetPut, BlockageSubject, format_wall};
+use tidegate_history::tracking::StoredFile;
 use tidegate_scheduler::access::SERVER_USER;
 use tidegate_scheduler::asset::{AUTHOR, AssetKey, LATEST};
 use tidegate_scheduler::command::{AssetChange, AssetCommand, ClientCommand, ExpectedAsset};
 use tidegate_store::ContentAddress;
-use tidegate_store::tracking::StoredFile;
 use tokio::time::{Instant, sleep};
 
 const FILES_OF_VERSION: usize = 1000;

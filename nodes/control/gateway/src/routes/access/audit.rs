@@ -7,9 +7,9 @@ use actix_web::{HttpResponse, get, web};
 use serde::Deserialize;
 use std::str::FromStr;
 use tidegate_api::{AuditEntry, Page, Timestamp};
+use tidegate_history::{EventFilter, HistoryCursor, RunHistory};
 use tidegate_scheduler::access::principal;
 use tidegate_scheduler::event::{Event, What};
-use tidegate_store::{EventFilter, HistoryCursor, RunHistory};
 use utoipa::IntoParams;
 
 #[derive(Clone, Debug, Deserialize, IntoParams)]

@@ -9,10 +9,10 @@ use crate::problem::ApiResult;
 use crate::routes::parameters::WorkspaceQuery;
 use actix_web::{HttpResponse, get, put, web};
 use tidegate_api::{Page, StorageItemView, StorageLimitPut, StorageView, WorkspaceView};
+use tidegate_history::{MeasuredItem, WorkspaceStorage};
 use tidegate_reconcile::storage;
 use tidegate_scheduler::command::ClientCommand;
 use tidegate_scheduler::state::workspaces::Workspace;
-use tidegate_store::{MeasuredItem, WorkspaceStorage};
 
 /// Measures the storage that each workspace uses, and lists its largest items.
 #[utoipa::path(operation_id = "list_storage", tag = "workspaces", params(WorkspaceQuery), responses(

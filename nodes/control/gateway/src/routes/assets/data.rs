@@ -14,12 +14,12 @@ use tidegate_admission::{
     AdmissionError, AdmissionFault, CheckedDefinition, SubmitPurpose, check_data, read_data,
 };
 use tidegate_api::{AssetPut, AssetView, DataDefinition, DataLineage, DataUse, RunState, Timestamp};
+use tidegate_history::{RunFilter, tag_of_use};
 use tidegate_reconcile::ReconcileFault;
 use tidegate_reconcile::assets::data::describe;
 use tidegate_scheduler::asset::{AssetKey, AssetKind, DataAssetKind};
 use tidegate_scheduler::job::Ending;
 use tidegate_scheduler::state::assets::AssetVersion;
-use tidegate_store::{RunFilter, tag_of_use};
 
 const LISTED_RUNS: u32 = 100;
 

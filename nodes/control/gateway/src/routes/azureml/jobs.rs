@@ -15,12 +15,12 @@ use actix_web::http::Method;
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
 use tidegate_api::{JobCopy, Page, RunDetails, RunState, RunSummary, SubmitAnswer, SweepView};
+use tidegate_history::tracking::{ItemKind, TrackingChange, ValueKind};
 use tidegate_reconcile::runs::tracking::{run_key, track};
 use tidegate_reconcile::stored_job::{PasswordPolicy, StoredJob};
 use tidegate_scheduler::access::AccessRole::{Contributor, Reader};
 use tidegate_scheduler::action::Hint;
 use tidegate_spec::{CommandJob, PipelineDocument, RestKind, ignored};
-use tidegate_store::tracking::{ItemKind, TrackingChange, ValueKind};
 
 pub(super) const DISPLAY_NAME: &str = "azureml.displayName";
 pub(super) const DESCRIPTION: &str = "mlflow.note.content";

@@ -11,8 +11,8 @@ use serde_json::{Value, json};
 use std::collections::BTreeMap;
 use tidegate_api::Timestamp;
 use tidegate_controller::wall;
+use tidegate_history::tracking::{DEFAULT_EXPERIMENT, ItemKind, TrackingChange, ValueKind};
 use tidegate_reconcile::runs::tracking::track;
-use tidegate_store::tracking::{DEFAULT_EXPERIMENT, ItemKind, TrackingChange, ValueKind};
 
 const MAX_BYTES: usize = 32 << 10;
 

@@ -12,13 +12,13 @@ use serde::Deserialize;
 use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
 use tidegate_api::{EventView, Page, Timestamp};
+use tidegate_history::{EventFilter, HistoryCursor, RunHistory};
 use tidegate_scheduler::State;
 use tidegate_scheduler::command::ReleaseReason;
 use tidegate_scheduler::event::{Event, NodeChange, What};
 use tidegate_scheduler::ids::{NodeId, RunId};
 use tidegate_scheduler::time::Millis;
 use tidegate_spec::ArrayIndices;
-use tidegate_store::{EventFilter, HistoryCursor, RunHistory};
 use utoipa::IntoParams;
 
 /// The maximum number of events that one request examines.

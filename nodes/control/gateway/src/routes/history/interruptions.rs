@@ -12,11 +12,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use tidegate_api::{
     InterruptionKind, InterruptionReport, InterruptionSum, InterruptionView, Timestamp, format_wall,
 };
+use tidegate_history::{AttemptRow, EventFilter};
 use tidegate_scheduler::State;
 use tidegate_scheduler::event::{Event, NodeChange, What};
 use tidegate_scheduler::ids::{Fence, NodeId, RunId};
 use tidegate_scheduler::time::WallMicros;
-use tidegate_store::{AttemptRow, EventFilter};
 use utoipa::IntoParams;
 
 const MAX_EVENTS: usize = 50_000;

@@ -8,10 +8,10 @@ use crate::{history_view, live_view};
 use actix_web::{HttpResponse, get, web};
 use serde::Deserialize;
 use tidegate_api::SeriesView;
+use tidegate_history::{SampleValues, Thinning};
 use tidegate_reconcile::sampler::{
     ATTEMPT_PAUSE, OF_ATTEMPTS, OF_POOLS, POOL_PAUSE, attempt_series, pool_series,
 };
-use tidegate_store::{SampleValues, Thinning};
 use utoipa::IntoParams;
 
 const POINTS: u64 = 300;

@@ -8,10 +8,10 @@ use crate::routes::parameters::WorkspaceQuery;
 use actix_web::{HttpResponse, get, web};
 use serde::Deserialize;
 use tidegate_api::{Page, SpanKind, TimelineSpan, Timestamp, format_wall};
+use tidegate_history::{AttemptRow, EventFilter, RunHistory};
 use tidegate_scheduler::event::{NodeChange, What};
 use tidegate_scheduler::ids::{NodeId, Slot};
 use tidegate_scheduler::time::WallMicros;
-use tidegate_store::{AttemptRow, EventFilter, RunHistory};
 use utoipa::IntoParams;
 
 #[derive(Debug, Deserialize, IntoParams)]

@@ -9,12 +9,12 @@ use actix_web::http::{Method, header};
 use actix_web::{HttpResponse, web};
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
+use tidegate_history::tracking::{ItemKind, StoredFile, TrackedItem, TrackingChange};
 use tidegate_reconcile::runs::artifacts::{
     VERSIONS, joined, list_files_below, normalize_path, owner, parse_served_path,
 };
 use tidegate_reconcile::runs::tracking;
 use tidegate_scheduler::access::AccessRole::{Contributor, Reader};
-use tidegate_store::tracking::{ItemKind, StoredFile, TrackedItem, TrackingChange};
 
 const FILES: &str = "/api/2.0/mlflow-artifacts/artifacts/{path}";
 

@@ -16,11 +16,11 @@ use futures_util::TryStreamExt;
 use futures_util::future::LocalBoxFuture;
 use serde_json::{Map, Value, json};
 use std::ops::Deref;
-use tidegate_reconcile::runs::tracking::track;
-use tidegate_store::RunHistory;
-use tidegate_store::tracking::{
+use tidegate_history::RunHistory;
+use tidegate_history::tracking::{
     ItemKind, ItemValues, TrackedItem, TrackingChange, TrackingRefusal, ValueKind,
 };
+use tidegate_reconcile::runs::tracking::track;
 
 /// A request with its user, workspace and fields: those of its JSON body or its query, and of its path.
 pub(crate) struct MlflowCall {

@@ -4,7 +4,7 @@ use super::call::RequestFields;
 use super::error::invalid;
 use crate::problem::ApiResult;
 use serde_json::json;
-use tidegate_store::tracking::{TextValue, ValueKind};
+use tidegate_history::tracking::{TextValue, ValueKind};
 
 pub(super) const MAX_KEY: usize = 250;
 

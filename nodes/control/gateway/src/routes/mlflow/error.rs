@@ -8,7 +8,8 @@ use actix_web::http::StatusCode;
 use serde_json::{Value, json};
 use tidegate_api::Problem;
 use tidegate_controller::TrackError;
-use tidegate_store::tracking::{FilterError, TrackingRefusal};
+use tidegate_history::tracking::TrackingRefusal;
+use tidegate_store::tracking::FilterError;
 
 /// Creates an error with one of MLflow's error codes.
 pub(crate) fn coded(status: u16, code: &str, message: impl Into<String>) -> ApiError {

@@ -7,13 +7,11 @@ use crate::problem::{ApiResult, internal};
 use actix_web::http::Method;
 use serde_json::{Value, json};
 use std::collections::BTreeSet;
+use tidegate_history::tracking::ItemKind::{self, Experiment};
+use tidegate_history::tracking::{ItemValues, NewItem, TrackedItem, TrackingChange, ValueKind};
 use tidegate_reconcile::runs::artifacts::unescape;
 use tidegate_scheduler::access::AccessRole::{Contributor, Reader};
-use tidegate_store::tracking::ItemKind::{self, Experiment};
-use tidegate_store::tracking::{
-    ItemValues, KeyKind, NewItem, SearchFilter, SearchKey, SearchOrder, SearchSchema, SearchValue,
-    TrackedItem, TrackingChange, ValueKind,
-};
+use tidegate_store::tracking::{KeyKind, SearchFilter, SearchKey, SearchOrder, SearchSchema, SearchValue};
 
 const SCHEMA: SearchSchema = SearchSchema {
     texts: &["name"],

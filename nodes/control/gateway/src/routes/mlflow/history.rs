@@ -10,10 +10,10 @@ use serde::Serialize;
 use std::collections::BTreeSet;
 use std::ops::RangeInclusive;
 use tidegate_api::MetricValue;
+use tidegate_history::RunHistory;
+use tidegate_history::tracking::{ItemKind, LoggedPoint};
 use tidegate_reconcile::runs::tracking::run_key;
 use tidegate_scheduler::access::AccessRole::Reader;
-use tidegate_store::RunHistory;
-use tidegate_store::tracking::{ItemKind, LoggedPoint};
 
 /// The maximum number of runs in one request.
 const MAX_RUNS: usize = 100;

@@ -8,11 +8,13 @@ use crate::idempotency_key::IdempotencyKey;
 use crate::problem::ApiResult;
 use actix_web::http::Method;
 use serde_json::{Value, json};
+use tidegate_history::tracking::ItemKind::Model;
+use tidegate_history::tracking::{
+    ItemValues, NewItem, TrackedItem, TrackingChange, TrackingRefusal, ValueKind,
+};
 use tidegate_scheduler::access::AccessRole::{Contributor, Reader};
-use tidegate_store::tracking::ItemKind::Model;
 use tidegate_store::tracking::{
-    FilterError, ItemValues, KeyKind, NewItem, SearchFilter, SearchKey, SearchOrder, SearchSchema,
-    SearchValue, TrackedItem, TrackingChange, TrackingRefusal, ValueKind,
+    FilterError, KeyKind, SearchFilter, SearchKey, SearchOrder, SearchSchema, SearchValue,
 };
 
 const STATUSES: [&str; 3] = ["LOGGED_MODEL_PENDING", "LOGGED_MODEL_READY", "LOGGED_MODEL_UPLOAD_FAILED"];

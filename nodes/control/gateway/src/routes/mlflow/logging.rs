@@ -10,10 +10,10 @@ use serde_json::value::RawValue;
 use serde_json::{Value, json};
 use std::collections::{BTreeMap, HashSet};
 use tidegate_api::MetricValue;
+use tidegate_history::tracking::ItemKind::{self, Model, Run};
+use tidegate_history::tracking::{LoggedPoint, TextValue, TrackingChange, ValueKind};
 use tidegate_reconcile::runs::divergence;
 use tidegate_scheduler::access::AccessRole::Contributor;
-use tidegate_store::tracking::ItemKind::{self, Model, Run};
-use tidegate_store::tracking::{LoggedPoint, TextValue, TrackingChange, ValueKind};
 
 /// The maximum total size of the parameters and tags in one change. More are split into several changes, because each
 /// must fit into a command.

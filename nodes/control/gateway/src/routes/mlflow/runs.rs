@@ -10,14 +10,14 @@ use crate::problem::ApiResult;
 use actix_web::http::Method;
 use serde_json::{Value, json};
 use tidegate_api::MetricValue;
+use tidegate_history::RunHistory;
+use tidegate_history::tracking::ItemKind::Run;
+use tidegate_history::tracking::{
+    DEFAULT_EXPERIMENT, ItemValues, NewItem, RUN_NAME_TAG, RunScope, TrackedItem, TrackingChange, ValueKind,
+};
 use tidegate_reconcile::runs::tracking::{find, is_id, run_key};
 use tidegate_scheduler::access::AccessRole::{Contributor, Reader};
-use tidegate_store::RunHistory;
-use tidegate_store::tracking::ItemKind::Run;
-use tidegate_store::tracking::{
-    DEFAULT_EXPERIMENT, ItemValues, NewItem, RUN_NAME_TAG, RUN_SCHEMA, RunScope, SearchFilter, SearchOrder,
-    TrackedItem, TrackingChange, ValueKind, job_of_run_id,
-};
+use tidegate_store::tracking::{RUN_SCHEMA, SearchFilter, SearchOrder, job_of_run_id};
 
 /// The size at which a page of search results is cut, after the run that reaches it. MLflow allows a page to be shorter
 /// than requested.

@@ -7,6 +7,7 @@ use std::cmp::Reverse;
 use std::collections::BTreeMap;
 use tidegate_api::{CostGroup, CostQuery, CostReport, CostRow, SpendingView, format_wall};
 use tidegate_controller::wall;
+use tidegate_history::RunHistory;
 use tidegate_reconcile::runs::costs::view;
 use tidegate_scheduler::State;
 use tidegate_scheduler::allowance::Period;
@@ -15,7 +16,6 @@ use tidegate_scheduler::ids::RunId;
 use tidegate_scheduler::sorting::CompactSort;
 use tidegate_scheduler::state::costs::{CostParts, SpendingMeter};
 use tidegate_scheduler::time::WallMicros;
-use tidegate_store::RunHistory;
 
 /// Reports what rented VMs have cost so far, broken down into work, lost work, boots and idle time, and what
 /// low-priority VMs and merges have saved.

@@ -10,10 +10,11 @@ use actix_web::{HttpResponse, get, web};
 use serde::Deserialize;
 use std::collections::BTreeSet;
 use tidegate_api::{OutputView, Page};
+use tidegate_history::RunHistory;
+use tidegate_history::tracking::{ItemKind, StoredFile, TrackedItem, ValueKind};
 use tidegate_reconcile::runs::artifacts::build_tree;
 use tidegate_scheduler::sorting::CompactSort;
-use tidegate_store::tracking::{ItemKind, StoredFile, TrackedItem, ValueKind};
-use tidegate_store::{Digest, RunHistory};
+use tidegate_store::Digest;
 use utoipa::IntoParams;
 
 #[derive(Debug, Deserialize, IntoParams)]

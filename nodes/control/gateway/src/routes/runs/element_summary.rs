@@ -10,11 +10,11 @@ use actix_web::{HttpResponse, get, web};
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 use tidegate_api::{ElementRange, ElementSummary, FailureGroup, FailuresOnNode, RunState};
+use tidegate_history::AttemptRow;
 use tidegate_scheduler::Refusal;
 use tidegate_scheduler::ids::NodeId;
 use tidegate_scheduler::sorting::CompactSort;
 use tidegate_scheduler::state::elements::{ElementState, Elements};
-use tidegate_store::AttemptRow;
 
 const MAX_RANGES: u32 = 2000;
 const MAX_FAILED: u32 = 10_000;

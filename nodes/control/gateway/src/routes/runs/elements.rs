@@ -10,11 +10,11 @@ use actix_web::{HttpResponse, get, web};
 use serde::Deserialize;
 use std::str::FromStr;
 use tidegate_api::{ElementView, Page, RunState, Timestamp};
+use tidegate_history::RunHistory;
 use tidegate_scheduler::ids::{NodeId, Slot};
 use tidegate_scheduler::state::elements::ElementState;
 use tidegate_scheduler::state::runs::Run;
 use tidegate_scheduler::{Core, Refusal};
-use tidegate_store::RunHistory;
 use utoipa::IntoParams;
 
 /// Largest number of elements that one request examines, because the core is blocked meanwhile.

@@ -19,8 +19,8 @@ use selection::{RunFilterQuery, SelectedRuns};
 use serde::Deserialize;
 use std::str::FromStr;
 use tidegate_api::{Page, RunState, RunSummary};
+use tidegate_history::{HistoryCursor, RunFilter, RunRow};
 use tidegate_scheduler::ids::RunId;
-use tidegate_store::{HistoryCursor, RunFilter, RunRow};
 use utoipa::IntoParams;
 
 const NEWEST_FIRST: &str = "-submitted";

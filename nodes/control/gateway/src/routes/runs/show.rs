@@ -18,6 +18,7 @@ use serde_json::{Value, json};
 use std::collections::{BTreeMap, BTreeSet};
 use tidegate_admission::parse_session;
 use tidegate_api::{AttemptView, ProgressView, RunDetails, RunSettings, RunSummary, Timestamp};
+use tidegate_history::RunRow;
 use tidegate_reconcile::retention;
 use tidegate_reconcile::runs::checkpoints::{count_saves, find_awaited_file};
 use tidegate_reconcile::runs::outputs::{DEFAULT_OUTPUT, OutputScope, RunOutputs, clash_notes};
@@ -31,7 +32,7 @@ use tidegate_scheduler::job::FOR_EVER;
 use tidegate_scheduler::message::StopCause;
 use tidegate_scheduler::time::{Millis, WallMicros};
 use tidegate_spec::{CommandJob, PipelinePlan, is_sealed};
-use tidegate_store::{ContentAddress, RunRow};
+use tidegate_store::ContentAddress;
 use utoipa::IntoParams;
 
 /// The maximum number of its steps' notes that a pipeline repeats.

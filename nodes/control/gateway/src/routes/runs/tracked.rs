@@ -19,6 +19,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use tidegate_api::{
     MetricHistories, MetricPoint, MetricSummary, MetricValue, MoveTrackedRun, Page, Timestamp, TrackedRun,
 };
+use tidegate_history::RunHistory;
+use tidegate_history::tracking::{ItemKind, ItemValues, RunScope, TrackedItem, TrackingChange, ValueKind};
 use tidegate_reconcile::runs::live::LiveRun;
 use tidegate_reconcile::runs::tracking::{self, run_key};
 use tidegate_reconcile::trees::sweep::resolve;
@@ -26,11 +28,7 @@ use tidegate_scheduler::Refusal;
 use tidegate_scheduler::ids::RunId;
 use tidegate_scheduler::time::WallMicros;
 use tidegate_spec::ArrayIndices;
-use tidegate_store::RunHistory;
-use tidegate_store::tracking::{
-    FilterError, ItemKind, ItemValues, RUN_SCHEMA, RunScope, SearchFilter, SearchOrder, TrackedItem,
-    TrackingChange, ValueKind,
-};
+use tidegate_store::tracking::{FilterError, RUN_SCHEMA, SearchFilter, SearchOrder};
 use utoipa::IntoParams;
 
 /// The maximum number of runs in a page.

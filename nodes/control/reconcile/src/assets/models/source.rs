@@ -14,11 +14,12 @@ use serde_json::Value;
 use std::collections::BTreeMap;
 use tidegate_api::{ModelDefinition, ModelLineage};
 use tidegate_controller::TrackError;
+use tidegate_history::tracking::{ItemKind, TrackingChange};
 use tidegate_scheduler::access::Requester;
 use tidegate_scheduler::ids::RunId;
 use tidegate_spec::DataKind;
 use tidegate_store::checkpoint::SavedEntry;
-use tidegate_store::tracking::{ItemKind, TrackingChange, job_run_id};
+use tidegate_store::tracking::job_run_id;
 use tidegate_store::{ContentAddress, Digest, FolderTree, TreeKind};
 
 /// Replaces the model's `path`, if that lies in a run, with the address of its content, and adds the lineage.

@@ -7,12 +7,12 @@ use crate::runs::live::LiveRun;
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 use tidegate_api::{FailedPart, LogExcerpt, StreamEnd};
+use tidegate_history::{AttemptRow, RunHistory};
 use tidegate_scheduler::Core;
 use tidegate_scheduler::ids::{NodeId, RunId, Slot};
 use tidegate_scheduler::message::End;
 use tidegate_scheduler::sorting::CompactSort;
 use tidegate_spec::{ArrayIndices, PipelineDocument};
-use tidegate_store::{AttemptRow, RunHistory};
 
 /// The maximum number of failed elements that are examined.
 const MAX_ELEMENTS: u32 = 1000;

@@ -7,6 +7,8 @@ use crate::services::Services;
 use std::collections::BTreeSet;
 use tidegate_api::{TrialCounts, TrialState};
 use tidegate_controller::wall;
+use tidegate_history::RunHistory;
+use tidegate_history::tracking::{ItemKind, LoggedPoint, PointSummary};
 use tidegate_sampler::Sampling;
 use tidegate_scheduler::State;
 use tidegate_scheduler::command::{TrialRecord, TrialVerdict};
@@ -17,8 +19,7 @@ use tidegate_scheduler::time::Millis;
 use tidegate_scheduler::tree::stopping::{Curve, Goal};
 use tidegate_scheduler::tree::sweep::{SILENT_TRIALS, TrialPhase, TrialScore, find_best_trial};
 use tidegate_spec::{SweepSettings, hide_passwords};
-use tidegate_store::RunHistory;
-use tidegate_store::tracking::{ItemKind, LoggedPoint, PointSummary, job_run_id};
+use tidegate_store::tracking::job_run_id;
 
 /// The maximum number of metrics that a note names.
 const NAMED_METRICS: usize = 12;

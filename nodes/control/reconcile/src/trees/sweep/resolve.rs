@@ -6,10 +6,11 @@ use crate::runs::{history, tracking};
 use crate::services::Services;
 use crate::trees::pipeline::plan_of_run;
 use crate::trees::results::load_results;
+use tidegate_history::tracking::TrackedItem;
 use tidegate_scheduler::ids::RunId;
 use tidegate_scheduler::job::Ending;
 use tidegate_scheduler::{Core, State};
-use tidegate_store::tracking::{TrackedItem, job_run_id};
+use tidegate_store::tracking::job_run_id;
 
 /// Returns the trials that `run` has started. The list is empty unless the run is a sweep.
 pub fn list_trials(state: &State, run: RunId) -> Vec<RunId> {

@@ -19,8 +19,8 @@ use std::collections::BTreeMap;
 use std::io::{self, Read};
 use std::time::Instant;
 use tidegate_admission::shares::budgets;
+use tidegate_history::tracking::StoredFile;
 use tidegate_reconcile::runs::artifacts::build_tree;
-use tidegate_store::tracking::StoredFile;
 use tidegate_store::{BlobReader, BlobStore, ContentAddress, Digest, FolderTree, TreeKind};
 
 /// The folder of a datastore in which the SDK puts local files.

@@ -6,8 +6,8 @@ use crate::live_view::LiveRun;
 use crate::problem::ApiResult;
 use std::collections::BTreeSet;
 use tidegate_api::SaveAdvice;
+use tidegate_history::RunHistory;
 use tidegate_scheduler::duration::span;
-use tidegate_store::RunHistory;
 
 /// The share of a run's work that interruptions must have cost before advice is given. They must also have cost
 /// `COSTLY_MICROS`.

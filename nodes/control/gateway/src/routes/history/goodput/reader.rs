@@ -6,6 +6,7 @@ use crate::app::App;
 use crate::problem::{ApiResult, internal};
 use std::collections::BTreeMap;
 use tidegate_controller::Controller;
+use tidegate_history::{AttemptRow, EventFilter, RunHistory};
 use tidegate_scheduler::State;
 use tidegate_scheduler::event::{What, requeue_reason};
 use tidegate_scheduler::ids::{Fence, NodeId, RunId, Slot};
@@ -13,7 +14,6 @@ use tidegate_scheduler::message::{End, Phase, StopCause};
 use tidegate_scheduler::stall::SpentTime;
 use tidegate_scheduler::state::elements::ElementState;
 use tidegate_scheduler::time::{Millis, WallMicros};
-use tidegate_store::{AttemptRow, EventFilter, RunHistory};
 use tidegate_wire::artifacts::Artifacts;
 
 /// A reader that computes goodput from a snapshot of the cluster's state.

@@ -11,11 +11,11 @@ use crate::routes::mlflow::error::{coded, denied, invalid};
 use std::path::Path;
 use tidegate_admission::model;
 use tidegate_api::{ModelDefinition, ModelLineage};
+use tidegate_history::tracking::{ItemKind, TrackedItem, TrackingRefusal, ValueKind};
 use tidegate_reconcile::assets::models::source::{from_artifacts, load_job_lineage};
 use tidegate_reconcile::runs::artifacts::unescape;
 use tidegate_reconcile::runs::tracking::{is_id, run_key};
 use tidegate_spec::ModelReference;
-use tidegate_store::tracking::{ItemKind, TrackedItem, TrackingRefusal, ValueKind};
 
 /// A run or logged model that a request names.
 struct NamedItem {

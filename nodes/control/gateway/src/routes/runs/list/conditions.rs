@@ -10,12 +10,12 @@ use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use tidegate_api::RunState;
+use tidegate_history::{RunFilter, RunHistory};
 use tidegate_scheduler::State;
 use tidegate_scheduler::access::principal;
 use tidegate_scheduler::ids::{PoolId, RunId};
 use tidegate_scheduler::state::runs::Run;
 use tidegate_scheduler::time::WallMicros;
-use tidegate_store::{RunFilter, RunHistory};
 
 /// A filter that is applied to a fork of the state. Reading many runs takes time, so use it on a thread that may block.
 pub(super) struct StateConditions {

@@ -12,10 +12,10 @@ use std::cmp::Reverse;
 use std::collections::HashSet;
 use std::sync::Arc;
 use tidegate_api::RunState;
+use tidegate_history::{HistoryCursor, HistoryPage, RunFilter, RunHistory, RunRow};
 use tidegate_scheduler::Core;
 use tidegate_scheduler::event::Ending;
 use tidegate_scheduler::ids::RunId;
-use tidegate_store::{HistoryCursor, HistoryPage, RunFilter, RunHistory, RunRow};
 
 /// The number of placed runs whose state is read from the core at once.
 const PLACED_AT_ONCE: usize = 10_000;

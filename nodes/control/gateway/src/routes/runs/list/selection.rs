@@ -15,10 +15,10 @@ use std::collections::{BTreeMap, HashMap, HashSet};
 use std::str::FromStr;
 use tidegate_api::RunState;
 use tidegate_controller::wall;
+use tidegate_history::{RunFilter, RunHistory};
 use tidegate_scheduler::ids::RunId;
 use tidegate_scheduler::state::runs::Run;
 use tidegate_scheduler::{Core, State};
-use tidegate_store::{RunFilter, RunHistory};
 use utoipa::IntoParams;
 
 const MAX_NAMES: usize = 1000;

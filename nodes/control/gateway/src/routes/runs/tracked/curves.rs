@@ -8,7 +8,7 @@ use crate::routes::parameters::WorkspaceQuery;
 use actix_web::{HttpResponse, get, web};
 use serde::Deserialize;
 use tidegate_api::{AttemptMark, CurveBucket, MetricCurve, MetricValue, Page};
-use tidegate_store::tracking::{BucketedCurve, CurveWindow};
+use tidegate_history::tracking::{BucketedCurve, CurveWindow};
 use utoipa::IntoParams;
 
 const MAX_RUNS: usize = 100;

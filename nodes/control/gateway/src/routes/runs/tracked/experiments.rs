@@ -9,7 +9,8 @@ use actix_web::{HttpResponse, get, web};
 use serde::Deserialize;
 use std::collections::BTreeMap;
 use tidegate_api::{ExperimentView, LoggedKey, Page, TrackedRunKeys};
-use tidegate_store::tracking::{KeyUse, SearchOrder};
+use tidegate_history::tracking::KeyUse;
+use tidegate_store::tracking::SearchOrder;
 use utoipa::IntoParams;
 
 const MAX_EXPERIMENTS: usize = 1000;
