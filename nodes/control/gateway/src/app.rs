@@ -1,7 +1,6 @@
 //! State that all request handlers share.
 
 use crate::caller::Caller;
-use crate::conditions::RecordedConditions;
 use crate::config::GatewayConfig;
 use crate::guard::{Guard, RouteNeed, check_right};
 use crate::idempotency_key::IdempotencyKey;
@@ -41,7 +40,6 @@ pub(crate) struct App {
     pub(crate) listings: LastListings,
     pub(crate) waiting: WaitingAttempts,
     pub(crate) run_blocks: RunBlockCache,
-    pub(crate) conditions: RecordedConditions,
     pub(crate) request_durations: RequestDurations,
     /// The lowest ID for a Slurm job that this controller has not handed out.
     pub(crate) next_job_number: Mutex<u32>,
@@ -87,7 +85,6 @@ impl App {
             listings: LastListings::default(),
             waiting: WaitingAttempts::default(),
             run_blocks: RunBlockCache::default(),
-            conditions: RecordedConditions::load(services.controller.folder()),
             request_durations: RequestDurations::default(),
             next_job_number: Mutex::default(),
             found_tools: Mutex::default(),

@@ -1,180 +1,95 @@
-//! Keeps a journal of what was wrong with the cluster, and logs each beginning and end.
-//!
-//! The leader examines the cluster as `tidegate doctor` does, and the other controllers copy its records. So the journal
-//! needs no consensus, and survives the loss of the leader. Without a leader, each controller records what it sees.
-
-mod examination;
-mod incidents;
-mod journal;
-mod log_lines;
+//! Finds the present conditions: by examining the controllers' vitals, or by asking the leader.
 
 use crate::app::App;
+use crate::caller::Caller;
+use crate::problem::ApiResult;
+use crate::relay::fetch_json;
+use crate::routes::cluster::vitals;
 use actix_web::web;
-use examination::{ClusterSighting, observe};
-use journal::JournalScope;
-use log_lines::ConditionLog;
-use std::io::ErrorKind;
-use std::path::{Path, PathBuf};
-use std::sync::{Mutex, MutexGuard};
+use futures_util::future::join_all;
+use serde::de::DeserializeOwned;
 use std::time::Duration;
-use tidegate_api::{ConditionRecord, Timestamp, format_wall};
-use tidegate_controller::{on_thread, wall};
-use tidegate_os::atomic_file::{self, Durability, PRIVATE};
-use tidegate_os::locked;
+use tidegate_api::{
+    ConditionRecord, ConditionView, ControllerResponse, ControllerRole, MachineGrouping, Page, VitalsView,
+    diagnose, report_full_workspace,
+};
+use tidegate_reconcile::conditions::{self, ClusterSighting, KEPT_FOR};
+use tidegate_scheduler::Core;
+use tidegate_scheduler::access::{Requester, SERVER_USER};
 use tidegate_scheduler::ids::ControllerId;
-use tokio::sync::Notify;
-use tokio::time::{Instant, sleep, sleep_until};
+use tokio::time::{Instant, timeout};
 
-pub(crate) use journal::{ConditionJournal, KEPT_FOR};
-
-/// The name of the journal's file in the data directory.
-const FILE: &str = "conditions.json";
-/// The shortest interval between two examinations.
-const INTERVAL: Duration = Duration::from_secs(5);
-const LONGEST_INTERVAL: Duration = Duration::from_secs(30);
-/// The ratio of the interval to the duration of an examination. It bounds the cost in a cluster of thousands of nodes.
-const PAUSE_FACTOR: u32 = 20;
-/// The time for which incidents are collected, so that the runs of a lost node share a record.
-const COLLECT_FOR: Duration = Duration::from_millis(500);
-
-/// This controller's journal, with its file.
-pub(crate) struct RecordedConditions {
-    journal: Mutex<ConditionJournal>,
-    file: PathBuf,
-    changed: Notify,
-}
-
-impl RecordedConditions {
-    /// Reads the journal in the data directory `folder`. An unreadable one begins anew, since nothing depends on it.
-    pub(crate) fn load(folder: &Path) -> RecordedConditions {
-        let file = folder.join(FILE);
-        let read = std::fs::read(&file).and_then(|bytes| Ok(serde_json::from_slice(&bytes)?));
-        let journal = read.unwrap_or_else(|error| {
-            if error.kind() != ErrorKind::NotFound {
-                tracing::warn!(file = %file.display(), %error, "the earlier conditions cannot be read, and are dropped");
-            }
-            ConditionJournal::default()
-        });
-        RecordedConditions { journal: Mutex::new(journal), file, changed: Notify::new() }
-    }
-
-    pub(crate) fn journal(&self) -> MutexGuard<'_, ConditionJournal> {
-        locked(&self.journal)
-    }
-
-    /// Records that a complete backup was stored at `time`, in seconds since 1970, unless a later one is known.
-    pub(crate) fn note_backup(&self, time: i64) {
-        let mut journal = self.journal();
-        if journal.last_backup < Some(time) {
-            journal.last_backup = Some(time);
-            self.changed.notify_one();
-        }
-    }
-
-    /// Writes the file after each change. A failed write is repeated, because a full disk is itself a condition.
-    async fn keep_saving(&self) {
-        let mut is_failing = false;
-        loop {
-            if is_failing {
-                sleep(LONGEST_INTERVAL).await;
-            } else {
-                self.changed.notified().await;
-            }
-            let journal = self.journal().clone();
-            let file = self.file.clone();
-            let write = move || {
-                atomic_file::write(&file, serde_json::to_vec(&journal)?, PRIVATE, Durability::Unsynced)
-            };
-            let written: std::io::Result<()> = on_thread(write).await;
-            if let Err(error) = &written
-                && !is_failing
-            {
-                tracing::warn!(file = %self.file.display(), %error, "conditions cannot be saved, so a restart would lose them");
-            }
-            is_failing = written.is_err();
-        }
-    }
-}
+/// The timeout for another controller's response. One whose disk hangs needs about five seconds.
+const PEER_TIMEOUT: Duration = Duration::from_secs(8);
+/// The time by which a follower's requests for records overlap.
+const OVERLAP: Duration = Duration::from_secs(60);
 
 /// Keeps the journal of `app` up to date until the future is dropped.
 pub(crate) async fn keep_watching(app: web::Data<App>) {
-    let log = ConditionLog::default();
-    tokio::join!(
-        keep_examining(&app, &log),
-        keep_recording_incidents(&app, &log),
-        app.conditions.keep_saving()
-    );
+    conditions::keep_watching(&app, async |copied_at| observe(&app, copied_at).await).await;
 }
 
-async fn keep_examining(app: &App, log: &ConditionLog) {
-    let mut next = Instant::now() + INTERVAL;
-    let mut copied_at = None;
-    let mut last_leader = None;
-    loop {
-        note_leader(app, log, &mut last_leader);
-        sleep_until(next).await;
-        note_leader(app, log, &mut last_leader);
-
-        let started = Instant::now();
-        let observation = observe(app, copied_at).await;
-        let now = read_time();
-        let changes = match observation {
-            Ok(ClusterSighting::Cluster(found)) => {
-                app.conditions.journal().update(found, JournalScope::Cluster, &now)
-            }
-            Ok(ClusterSighting::Own(name, found)) => {
-                app.conditions.journal().update(found, JournalScope::Own(&name), &now)
-            }
-            Ok(ClusterSighting::Copied(records)) => {
-                copied_at = Some(started);
-                app.conditions.journal().adopt(records, &now)
-            }
-            Err(error) => {
-                tracing::warn!(%error, "the cluster cannot be examined");
-                Vec::new()
-            }
-        };
-        publish(app, log, &changes);
-        next = Instant::now() + (started.elapsed() * PAUSE_FACTOR).clamp(INTERVAL, LONGEST_INTERVAL);
-    }
-}
-
-/// Records an event if this controller has replaced `last_leader`.
-fn note_leader(app: &App, log: &ConditionLog, last_leader: &mut Option<ControllerId>) {
+/// Looks at the cluster once. `copied_at` is when the leader's records were last copied.
+async fn observe(app: &App, copied_at: Option<Instant>) -> ApiResult<ClusterSighting> {
     let leadership = *app.controller.leadership().borrow();
-    let Some(leader) = leadership.leader else { return };
-    if let Some(former) = last_leader.replace(leader)
-        && former != leader
-        && leader == leadership.own
-    {
-        let event = incidents::describe_takeover(leader, former);
-        let changes = app.conditions.journal().add_events(vec![event], &read_time());
-        publish(app, log, &changes);
-    }
-}
-
-async fn keep_recording_incidents(app: &App, log: &ConditionLog) {
-    loop {
-        app.controller.wait_for_incident().await;
-        let began = read_time();
-        sleep(COLLECT_FOR).await;
-        match incidents::describe(app, app.controller.take_incidents()).await {
-            Ok(events) => {
-                let changes = app.conditions.journal().add_events(events, &began);
-                publish(app, log, &changes);
-            }
-            Err(error) => tracing::warn!(%error, "lost nodes and interrupted runs cannot be recorded"),
+    if let Some(leader) = leadership.leader.filter(|leader| *leader != leadership.own) {
+        let within = copied_at.map_or(KEPT_FOR, |time| time.elapsed() + OVERLAP);
+        let target = format!("/api/v1/conditions?within_s={}", within.as_secs());
+        if let Some(page) = ask::<Page<ConditionRecord>>(app, leader, &target).await {
+            return Ok(ClusterSighting::Copied(page.items));
         }
     }
-}
 
-fn publish(app: &App, log: &ConditionLog, changes: &[ConditionRecord]) {
-    log.write(changes);
-    if !changes.is_empty() {
-        app.conditions.changed.notify_one();
+    let mut own = vitals::read(app).await?;
+    // A pool's own nodes come and go, and each would begin the same condition anew.
+    for node in own.nodes.iter_mut().filter(|node| node.machine.is_none()) {
+        node.unlimited = None;
+        node.unconfined = None;
     }
+    let name = format!("c{}", own.controller);
+    let is_leading = own.leader == Some(own.controller);
+    let others = own.controllers.iter().filter(|other| other.role != ControllerRole::Leaving);
+    let others = others.map(|other| other.id).filter(|id| *id != own.controller);
+    let mut responses: Vec<ControllerResponse> = if is_leading {
+        let started = Instant::now();
+        join_all(others.map(|id| ask_for_vitals(app, id, started))).await
+    } else {
+        // Other controllers answer only while there is a leader.
+        others.filter(|id| !own.peers.contains(id)).map(ControllerResponse::Unlinked).collect()
+    };
+    responses.push(ControllerResponse::Given(Box::new(own)));
+
+    let mut found = diagnose(&responses, MachineGrouping::Separate).items;
+    if !is_leading {
+        return Ok(ClusterSighting::Own(name, found));
+    }
+    found.extend(app.read(list_full_workspaces).await?);
+    Ok(ClusterSighting::Cluster(found))
 }
 
-fn read_time() -> Timestamp {
-    Timestamp(format_wall(wall()))
+/// Fetches the vitals of controller `id`, with its clock as it was at `started`.
+async fn ask_for_vitals(app: &App, id: u64, started: Instant) -> ControllerResponse {
+    let Some(mut vitals) = ask::<VitalsView>(app, ControllerId(id), "/api/v1/vitals").await else {
+        return ControllerResponse::Unlinked(id);
+    };
+    vitals.clock -= started.elapsed().as_secs() as i64;
+    if let Some(time) = vitals.last_backup {
+        app.conditions.note_backup(time);
+    }
+    ControllerResponse::Given(Box::new(vitals))
+}
+
+async fn ask<T: DeserializeOwned>(app: &App, id: ControllerId, target: &str) -> Option<T> {
+    let caller = Caller(Requester { user: SERVER_USER.to_owned(), from: "controller".to_owned() });
+    let response = timeout(PEER_TIMEOUT, fetch_json(app, id, target, caller)).await.ok()?;
+    response.inspect_err(|error| tracing::debug!(%id, target, %error, "a controller cannot be asked")).ok()
+}
+
+fn list_full_workspaces(core: &Core) -> Vec<ConditionView> {
+    let workspaces = core.state().workspaces();
+    let full = workspaces.filter_map(|workspace| {
+        let limit = workspace.storage?;
+        report_full_workspace(&workspace.name, limit.used_bytes, limit.max_bytes)
+    });
+    full.collect()
 }

@@ -2,10 +2,10 @@
 
 use crate::app::App;
 use crate::history_view::{self, HistoryAttempt};
-use crate::over_reservation;
 use crate::problem::ApiError;
-use crate::vocabulary::{self, gpus};
+use crate::{over_reservation, vocabulary};
 use tidegate_api::{AfterView, BlockageSubject, ElementCounts, NeedView, RunState, RunStatus};
+use tidegate_reconcile::capacity::pools::gpus;
 pub(crate) use tidegate_reconcile::runs::history::accepted;
 pub(crate) use tidegate_reconcile::runs::live::{LiveRun, check_element, run, running_since};
 use tidegate_reconcile::runs::outputs::clash_notes;

@@ -1,14 +1,11 @@
 //! Describes the stalls and idle GPUs that the core knows of.
 
-use crate::problem::ApiResult;
-use crate::vocabulary;
 use std::collections::{BTreeMap, BTreeSet};
 use tidegate_api::{PoolStalls, format_wall};
-use tidegate_history::{EventFilter, RunHistory};
+use tidegate_reconcile::capacity::pools;
 use tidegate_scheduler::State;
 use tidegate_scheduler::duration::span;
-use tidegate_scheduler::event::What;
-use tidegate_scheduler::ids::{RunId, Slot};
+use tidegate_scheduler::ids::Slot;
 use tidegate_scheduler::stall::{StallAction, StallRule};
 use tidegate_scheduler::state::elements::ElementState;
 
@@ -31,32 +28,6 @@ fn stopped_after(rule: Option<StallRule>) -> Option<String> {
     rule.filter(|rule| rule.action != StallAction::Report).map(|rule| span(rule.after.0 as f64 / 1000.0))
 }
 
-/// Returns the element of the most recent attempt of `run` that stalled and has ended. `attempt` limits the search to
-/// one attempt number. Blocks on the history database.
-pub(crate) fn find_last_stalled(
-    history: &RunHistory,
-    run: RunId,
-    attempt: Option<u32>,
-) -> ApiResult<Option<u32>> {
-    let mut newest_first = Vec::new();
-    history.scan_events(EventFilter::Run(run), None, |event| {
-        if let What::Spent { fence, time, .. } = event.what
-            && time.stalled.0 > 0
-        {
-            newest_first.push(fence);
-        }
-        true
-    })?;
-    for fence in newest_first {
-        if let Some(row) = history.attempt(fence)?
-            && attempt.is_none_or(|number| number == row.attempt)
-        {
-            return Ok(Some(row.slot.element));
-        }
-    }
-    Ok(None)
-}
-
 /// Counts stalled runs by pool. Pools without stalls are included, so that their gauges return to 0.
 pub(crate) fn by_pool(state: &State) -> Vec<PoolStalls> {
     let mut stalled = BTreeMap::new();
@@ -64,7 +35,7 @@ pub(crate) fn by_pool(state: &State) -> Vec<PoolStalls> {
         let Some(node) = state.node(attempt.node) else { continue };
         let (runs, gpus) = stalled.entry(node.pool).or_insert((BTreeSet::new(), 0.0));
         runs.insert(attempt.slot.run);
-        *gpus += vocabulary::gpus(attempt.granted().gpu_milli);
+        *gpus += pools::gpus(attempt.granted().gpu_milli);
     }
     let pools = state.pools().map(|(id, pool)| {
         let (runs, gpus) = stalled.remove(&id).unwrap_or_default();

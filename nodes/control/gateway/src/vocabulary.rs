@@ -120,8 +120,3 @@ pub(crate) fn topology(topology: Topology) -> String {
     }
     .to_owned()
 }
-
-/// Converts thousandths of a GPU to a number of GPUs.
-pub(crate) fn gpus(milli: u32) -> f64 {
-    f64::from(milli) / 1000.0
-}

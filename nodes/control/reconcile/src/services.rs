@@ -2,6 +2,7 @@
 
 use crate::access_log::AccessLog;
 use crate::backups::BackupWork;
+use crate::conditions::RecordedConditions;
 use crate::error::{ReconcileResult, internal};
 use crate::serving::table::Serving;
 use crate::supervision::health::ReconcilerHealth;
@@ -28,6 +29,7 @@ pub struct Services {
     pub admission: Admission,
     pub serving: Serving,
     pub access_log: Arc<AccessLog>,
+    pub conditions: RecordedConditions,
     pub health: ReconcilerHealth,
     /// The OpenID Connect issuer, if this controller's configuration file names one.
     pub issuer: Option<Arc<OidcIssuer>>,
@@ -47,6 +49,7 @@ impl Services {
             admission: Admission::new(controller.clone(), config),
             serving: Serving::default(),
             access_log: Arc::default(),
+            conditions: RecordedConditions::load(controller.folder()),
             health: ReconcilerHealth::new(controller.pending_work().clone()),
             series: Arc::new(SeriesStore::new(controller.folder().join("series.db"))),
             issuer: None,

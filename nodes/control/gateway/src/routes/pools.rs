@@ -20,7 +20,6 @@ pub(crate) mod run_quotas;
 pub(crate) mod shares;
 pub(crate) mod sizes;
 mod stall_rules;
-mod unknown_names;
 
 use super::parameters::WorkspaceQuery;
 use crate::app::App;
@@ -28,16 +27,18 @@ use crate::caller::Caller;
 use crate::idempotency_key::IdempotencyKey;
 use crate::named_fields::JsonBody;
 use crate::problem::{self, ApiError, ApiResult};
-use crate::vocabulary::{self, gpus};
+use crate::vocabulary;
 use actix_web::{HttpResponse, delete, get, post, put, web};
 use serde_json::{Map, Value, json};
 use sizes::find_catalogue_size;
 use tidegate_api::{DrainReason, Page, PoolChange, PoolDelete, PoolView, PutEffect, PutPreview, read_region};
-use tidegate_controller::{InvalidSettings, LocalSettings, ProviderSettings};
+use tidegate_controller::{InvalidSettings, LocalSettings};
+use tidegate_reconcile::capacity::pools::view_settings;
+use tidegate_reconcile::capacity::unknown_names;
 use tidegate_scheduler::access::{AccessRole, Requester, SERVER_USER};
 use tidegate_scheduler::command::{ClientCommand, PoolSettings};
 use tidegate_scheduler::ids::PoolId;
-use tidegate_scheduler::resources::{Resources, VmSize};
+use tidegate_scheduler::resources::VmSize;
 use tidegate_scheduler::state::pools::Pool;
 use tidegate_scheduler::time::Millis;
 use tidegate_scheduler::{Core, Refusal, State};
@@ -433,11 +434,6 @@ fn check_provider_settings(app: &App, given: Option<Map<String, Value>>) -> Resu
     app.controller.provider_settings(&bytes).map_err(|error| settings_error(&error, &names))
 }
 
-/// Returns the name of the enum variant `choice`, as job and pool files spell it.
-fn variant_name(choice: &impl serde::Serialize) -> String {
-    serde_json::to_value(choice).ok().and_then(|value| value.as_str().map(str::to_owned)).unwrap_or_default()
-}
-
 pub(crate) fn view(core: &Core, id: PoolId, pool: &Pool) -> PoolView {
     let nodes = core.state().nodes().filter(|(_, node)| node.pool == id);
     PoolView {
@@ -447,69 +443,11 @@ pub(crate) fn view(core: &Core, id: PoolId, pool: &Pool) -> PoolView {
     }
 }
 
-/// Describes a pool without its nodes and its queue, which the state alone does not tell.
-fn view_settings(state: &State, id: PoolId, pool: &Pool) -> PoolView {
-    let settings = &pool.settings;
-    let capacity = if pool.is_unequal() && pool.nodes == 0 { Resources::default() } else { *pool.capacity() };
-    let has_machines = state.machines().has_pool(id);
-    let rented = state.rentals().pool(id);
-    let of_provider = match ProviderSettings::of(state, id) {
-        Ok(ProviderSettings::Machines(machines)) => machine_pools::file_settings(machines),
-        Ok(ProviderSettings::Rented(rented_settings)) => rented.map_or(Value::Null, |rented| {
-            rented_pools::file_settings(&settings.region, &rented_settings, &rented.terms)
-        }),
-        // Show the settings as stored, even if this release cannot use them.
-        Ok(ProviderSettings::Local(_)) | Err(_) => {
-            serde_json::from_slice(&settings.provider).unwrap_or(Value::Null)
-        }
-    };
-    PoolView {
-        provider: rented
-            .map_or(if has_machines { "static" } else { "local" }, |_| &settings.region)
-            .to_owned(),
-        rental: rented.map(|rented| rented_pools::view(state, settings, rented)),
-        warnings: Vec::new(),
-        name: settings.name.clone(),
-        is_default: state.default_pool(pool.workspace).is_some_and(|(default, _)| default == id),
-        workspace: settings.workspace.clone(),
-        team: settings.team.clone(),
-        order: variant_name(&settings.order),
-        backfill: variant_name(&settings.policy.backfill),
-        preemption: variant_name(&settings.policy.preemption),
-        min_run_time: settings.policy.min_run_time.0 as f64 / 1000.0,
-        headroom: settings.policy.headroom,
-        fallbacks: settings.policy.fallbacks.clone(),
-        location: settings.region.clone(),
-        size: settings.size.name.clone(),
-        family: settings.size.family.clone(),
-        tier: settings.tier.to_string(),
-        vcpu: capacity.vcpu,
-        memory_mib: capacity.memory_mib,
-        gpus: gpus(capacity.gpu_milli),
-        machine_sizes: pool.sizes.as_ref().map(machine_pools::size_views),
-        min_instances: settings.min_instances,
-        max_instances: settings.max_instances,
-        idle_time_before_scale_down: settings.idle_time_before_scale_down.0 as f64 / 1000.0,
-        nodes: tidegate_api::NodeCounts::default(),
-        open_runs: pool.open_runs,
-        queued_elements: 0,
-        evictions: pool.evictions,
-        boot_seconds: (pool.boot_time.0 > 0).then(|| pool.boot_time.0 as f64 / 1000.0),
-        deleting: pool.deleting,
-        drained: state.pool_drain(id).map(str::to_owned),
-        boot_failures: pool.boot_failures,
-        last_failure: pool.last_failure.clone(),
-        tidegate: options::add_to_settings(
-            stall_rules::add_to_settings(of_provider, pool.stall_rules),
-            &state.pool_options(id),
-        ),
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
     use tidegate_scheduler::command::{Command, Entry};
+    use tidegate_scheduler::resources::Resources;
 
     use tidegate_scheduler::time::WallMicros;
 

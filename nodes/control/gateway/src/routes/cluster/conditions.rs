@@ -1,11 +1,11 @@
 //! Lists what was wrong with the cluster in the last days.
 
 use crate::app::App;
-use crate::conditions::KEPT_FOR;
 use crate::problem::ApiResult;
 use actix_web::{HttpResponse, get, web};
 use serde::Deserialize;
 use tidegate_api::{ConditionRecord, Page, Timestamp};
+use tidegate_reconcile::conditions::KEPT_FOR;
 use tidegate_scheduler::sorting::CompactSort;
 use utoipa::IntoParams;
 

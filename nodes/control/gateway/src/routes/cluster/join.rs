@@ -8,7 +8,6 @@ use crate::named_fields::JsonBody;
 use crate::problem::{ApiError, ApiResult, bad_request, too_large};
 use crate::routes::pools::accelerators;
 use crate::routes::pools::machine_pools::agent_settings;
-use crate::vocabulary::gpus;
 use actix_web::http::header;
 use actix_web::{HttpResponse, post, web};
 use tidegate_api::{
@@ -16,6 +15,7 @@ use tidegate_api::{
     RenewAnswer, RenewRequest, read_secret,
 };
 use tidegate_controller::{JoinedMachine, ProviderSettings, machine_key};
+use tidegate_reconcile::capacity::pools::gpus;
 use tidegate_scheduler::controllers::DesiredRole;
 use tidegate_scheduler::ids::{ContentId, ControllerId};
 use tidegate_scheduler::machine::JoiningMachine;

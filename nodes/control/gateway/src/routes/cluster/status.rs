@@ -7,6 +7,7 @@ use crate::vocabulary;
 use actix_web::{HttpResponse, get, web};
 use tidegate_api::{BuildTool, LocalPreparationView, MachineView, PreparationView, StatusView};
 use tidegate_os::locked;
+use tidegate_reconcile::capacity::pools;
 use tidegate_scheduler::Core;
 use tidegate_scheduler::build_tools::BuildTools;
 use tidegate_scheduler::state::pools::{Pool, THIS_MACHINE};
@@ -107,7 +108,7 @@ fn this_machine(core: &Core, pool: &Pool) -> Option<MachineView> {
     (pool.is_this_machine() && !pool.deleting).then(|| MachineView {
         vcpu: capacity.vcpu,
         memory_mib: capacity.memory_mib,
-        gpus: vocabulary::gpus(capacity.gpu_milli),
+        gpus: pools::gpus(capacity.gpu_milli),
         booked_vcpu: sum_booked_vcpu(core, pool),
     })
 }

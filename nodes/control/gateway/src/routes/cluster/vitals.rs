@@ -5,12 +5,13 @@ use crate::app::App;
 use crate::notebooks::origin::lacks_notebooks;
 use crate::problem::ApiResult;
 use crate::routes::assets::webhooks;
-use crate::routes::pools::{self, providers, quotas};
+use crate::routes::pools::{self, providers};
 use crate::vocabulary::node_state;
 use actix_web::{HttpResponse, get, web};
 use std::time::{Duration, SystemTime};
 use tidegate_api::{DiskView, NodeVitalsView, UnconfinedNode, VitalsView};
 use tidegate_controller::{Controller, FolderVitals, on_thread};
+use tidegate_reconcile::capacity::vm_quotas;
 use tidegate_scheduler::ids::NodeId;
 use tidegate_scheduler::isolation::{ISOLATION_PROTOCOL, Isolation};
 use tidegate_scheduler::state::nodes::Node;
@@ -77,7 +78,7 @@ pub(crate) async fn read(app: &App) -> ApiResult<VitalsView> {
         leader: cluster.leader.filter(|_| is_confirmed),
         events: own.events.into_iter().map(|(kind, count)| (kind.to_owned(), count)).collect(),
         providers: providers::views(app, &state),
-        quotas: quotas::list_granted(&state).map(|key| quotas::view(&state, &key)).collect(),
+        quotas: vm_quotas::list_granted(&state).map(|key| vm_quotas::view(&state, &key)).collect(),
         config_differences,
         changed_defaults: tidegate_reconcile::upgrade::report_changed_defaults(
             &state,

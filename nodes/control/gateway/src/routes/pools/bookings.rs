@@ -16,6 +16,7 @@ use crate::routes::parameters::WorkspaceQuery;
 use actix_web::{HttpResponse, delete, get, post, put, web};
 use serde::Deserialize;
 use tidegate_api::{BookingApplied, BookingPut, BookingView, Page, PutEffect};
+use tidegate_reconcile::capacity::booking_view;
 use tidegate_scheduler::access::Requester;
 use tidegate_scheduler::booking::BookingCommand;
 use tidegate_scheduler::command::{ClientCommand, Command, Entry};
@@ -203,7 +204,7 @@ async fn preview(
             personal::refuse_stops(&before, &after, stored)?;
         }
         let stops = view::list_stops(&after, &stored.booking);
-        let mut booking = BookingView { stops, ..view::build(&state, stored, now.wall)? };
+        let mut booking = BookingView { stops, ..booking_view::build(&state, stored, now.wall)? };
         booking.warnings.extend(view::predict_shortage(&state, stored, now.wall));
         ApiResult::Ok((BookingApplied { effect, booking }, command))
     })

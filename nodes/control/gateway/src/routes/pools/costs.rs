@@ -5,16 +5,15 @@ use crate::problem::{ApiResult, bad_request};
 use actix_web::{HttpResponse, get, web};
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
-use tidegate_api::{CostGroup, CostQuery, CostReport, CostRow, SpendingView, format_wall};
+use tidegate_api::{CostGroup, CostQuery, CostReport, CostRow, format_wall};
 use tidegate_controller::wall;
 use tidegate_history::RunHistory;
 use tidegate_reconcile::runs::costs::view;
 use tidegate_scheduler::State;
 use tidegate_scheduler::allowance::Period;
-use tidegate_scheduler::command::SpendingLimits;
 use tidegate_scheduler::ids::RunId;
 use tidegate_scheduler::sorting::CompactSort;
-use tidegate_scheduler::state::costs::{CostParts, SpendingMeter};
+use tidegate_scheduler::state::costs::CostParts;
 use tidegate_scheduler::time::WallMicros;
 
 /// Reports what rented VMs have cost so far, broken down into work, lost work, boots and idle time, and what
@@ -160,19 +159,6 @@ pub(super) fn sum_month_by_account(state: &State) -> BTreeMap<Box<str>, CostPart
         *sums.entry(key.provider.clone()).or_default() += parts;
     }
     sums
-}
-
-pub(super) fn dollars(micros: u64) -> f64 {
-    micros as f64 / 1e6
-}
-
-pub(super) fn spending_view(state: &State, meter: &SpendingMeter, limits: SpendingLimits) -> SpendingView {
-    SpendingView {
-        hourly_cost: dollars(meter.hourly),
-        max_hourly_cost: limits.hourly.map(dollars),
-        monthly_cost: dollars(meter.month(state.plausible_wall(wall()))),
-        max_monthly_cost: limits.monthly.map(dollars),
-    }
 }
 
 #[cfg(test)]

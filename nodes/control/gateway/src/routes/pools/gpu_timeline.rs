@@ -1,6 +1,5 @@
 //! Shows for each GPU what ran, what runs, what is booked, and what the scheduler expects to start.
 
-use super::bookings::view::describe_holder;
 use super::nodes::NodeFilterQuery;
 use crate::app::App;
 use crate::gpu_view::{add_readings, list_gpus};
@@ -12,6 +11,7 @@ use serde::Deserialize;
 use std::collections::{BTreeMap, BTreeSet};
 use tidegate_api::{GpuSpan, GpuSpanKind, GpuTimeline, GpuView, Timestamp, format_wall};
 use tidegate_history::RunHistory;
+use tidegate_reconcile::capacity::booking_view::describe_holder;
 use tidegate_scheduler::access::principal;
 use tidegate_scheduler::forecast::{IndexedFork, forecast_schedule};
 use tidegate_scheduler::gpus::Devices;

@@ -3,10 +3,7 @@
 use super::sizes::find_catalogue_size;
 use crate::app::App;
 use crate::problem::ApiError;
-use crate::vocabulary::gpus;
-use serde_json::{Value, json};
-use std::collections::BTreeMap;
-use tidegate_api::MachineSizeView;
+use serde_json::Value;
 use tidegate_controller::{MachineSettings, ProviderSettings};
 use tidegate_scheduler::State;
 use tidegate_scheduler::command::{ClientCommand, PoolSettings};
@@ -75,16 +72,6 @@ fn find_known_size(state: &State, workspace: &str, pool: &str) -> Option<VmSize>
     state.machines().has_pool(id).then(|| VmSize { capacity, ..size.clone() })
 }
 
-pub(super) fn size_views(sizes: &BTreeMap<Resources, u32>) -> Vec<MachineSizeView> {
-    let view = |(size, count): (&Resources, &u32)| MachineSizeView {
-        count: *count,
-        vcpu: size.vcpu,
-        memory_mib: size.memory_mib,
-        gpus: gpus(size.gpu_milli),
-    };
-    sizes.iter().map(view).collect()
-}
-
 /// Fails if `settings`, which describe a pool of VMs, name an existing pool of machines.
 pub(super) fn refuse_for_machines(state: &State, settings: &PoolSettings) -> Result<(), ApiError> {
     if find_known_size(state, &settings.workspace, &settings.name).is_none() {
@@ -95,31 +82,6 @@ pub(super) fn refuse_for_machines(state: &State, settings: &PoolSettings) -> Res
         settings.name
     );
     Err(ApiError::new(422, "bad-pool", "The pool is invalid", detail).at("tidegate.provider"))
-}
-
-/// Returns the `tidegate` map of a pool file that would recreate the pool, without the settings that all pools have.
-pub(super) fn file_settings(settings: MachineSettings) -> Value {
-    let MachineSettings {
-        setup,
-        conda,
-        containers,
-        accelerator,
-        mounts,
-        checkpoint_store,
-        shared_directories,
-        ..
-    } = settings;
-    let given = [
-        ("setup", setup.map(Value::from)),
-        ("conda", conda.map(Value::from)),
-        ("containers", containers.map(Value::from)),
-        ("accelerator", accelerator),
-        ("checkpoint_store", checkpoint_store.map(Value::from)),
-        ("shared_directories", (!shared_directories.is_empty()).then(|| shared_directories.into())),
-        ("mounts", (!mounts.is_empty()).then(|| mounts.into())),
-    ];
-    let given = given.into_iter().filter_map(|(key, value)| Some((key.to_owned(), value?)));
-    [("provider".to_owned(), json!("static"))].into_iter().chain(given).collect()
 }
 
 /// Returns the agent `settings` for the machines of `pool`. The pool's file can turn the building of environments on or
@@ -139,6 +101,8 @@ pub(crate) fn agent_settings(mut settings: Value, pool: &ProviderSettings) -> Va
 #[cfg(test)]
 mod tests {
     use super::*;
+    use serde_json::json;
+    use tidegate_reconcile::capacity::pools::describe_machines;
     use tidegate_scheduler::command::{Command, Entry};
     use tidegate_scheduler::time::{Millis, WallMicros};
 
@@ -159,9 +123,9 @@ mod tests {
 
     #[test]
     fn a_setup_command_is_shown_as_in_a_pool_file() {
-        assert_eq!(file_settings(MachineSettings::default()), json!({"provider": "static"}));
+        assert_eq!(describe_machines(MachineSettings::default()), json!({"provider": "static"}));
         let stored = MachineSettings { setup: Some("make".into()), ..MachineSettings::default() };
-        assert_eq!(file_settings(stored), json!({"provider": "static", "setup": "make"}));
+        assert_eq!(describe_machines(stored), json!({"provider": "static", "setup": "make"}));
     }
 
     #[test]
@@ -171,6 +135,6 @@ mod tests {
         let changed = json!({"log_limit_mib": 1, "preparation": {"conda": false, "containers": true}});
         assert_eq!(agent_settings(all.clone(), &ProviderSettings::Machines(stored.clone())), changed);
         assert_eq!(agent_settings(all.clone(), &ProviderSettings::Machines(MachineSettings::default())), all);
-        assert_eq!(file_settings(stored), json!({"provider": "static", "conda": false}));
+        assert_eq!(describe_machines(stored), json!({"provider": "static", "conda": false}));
     }
 }

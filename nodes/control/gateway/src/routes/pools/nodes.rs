@@ -9,10 +9,12 @@ use crate::named_fields::JsonBody;
 use crate::problem::{self, ApiError, ApiResult};
 use crate::routes::parameters;
 use crate::use_view::with_agent;
-use crate::vocabulary::{self, gpus};
+use crate::vocabulary;
 use actix_web::{HttpResponse, get, post, web};
 use serde::Deserialize;
 use tidegate_api::{Eviction, IncidentView, NodeDrain, NodeState, NodeView, Page, QuarantineView, Timestamp};
+use tidegate_reconcile::capacity::pools;
+use tidegate_reconcile::capacity::pools::gpus;
 use tidegate_scheduler::access::AccessRole;
 use tidegate_scheduler::command::{ClientCommand, RentalCommand};
 use tidegate_scheduler::ids::{Fence, NodeId};
@@ -320,7 +322,7 @@ fn view(core: &Core, id: NodeId, node: &Node) -> NodeView {
         domain: Some(node.domain.to_string()).filter(|domain| !domain.is_empty()),
         address: Some(node.address.to_string()).filter(|address| !address.is_empty()),
         vm: vm.map(|vm| vm.id.clone()).filter(|id| !id.is_empty()),
-        hourly_price: vm.map(|vm| vm.price).filter(|price| *price > 0).map(super::costs::dollars),
+        hourly_price: vm.map(|vm| vm.price).filter(|price| *price > 0).map(pools::dollars),
         machine: machine.filter(|_| vm.is_none()).map(|machine| machine.name.to_string()),
         labels: machine.map(|machine| (*machine.labels).clone()).unwrap_or_default(),
         free_vcpu: node.free.vcpu,

@@ -1,17 +1,8 @@
 //! Exports the policy of a cluster, and applies one.
-//!
-//! A policy is first applied to a fork of the state. The differences are those between the exports of the state and of
-//! the fork, so they cover every key that is exported, however a file spells it.
 
 mod commands;
-mod losses;
-mod objects;
-mod outcomes;
 mod owners;
 mod rehearsal;
-mod report;
-
-pub(super) use outcomes::list_machines;
 
 use super::bookings::{BookingZoneQuery, apply_now};
 use super::run_quotas::fork_with_time;
@@ -23,9 +14,10 @@ use crate::problem::{ApiError, ApiResult};
 use crate::routes::parameters::{WorkspaceQuery, WorkspacesQuery};
 use actix_web::{HttpResponse, get, post, put, web};
 use commands::PolicyRequest;
-use objects::{PolicyObject, list_objects};
 use rehearsal::PolicyRehearsal;
 use tidegate_api::{Page, PolicyApplied, PolicyItem, PolicyPut};
+use tidegate_reconcile::policy::objects::{PolicyObject, list_objects};
+use tidegate_reconcile::policy::report;
 use tidegate_spec::hide_passwords_in;
 
 /// Lists the users, roles, teams, quotas, pools and bookings of the cluster or of one workspace, without secrets.
@@ -81,9 +73,9 @@ pub(crate) async fn put(
         zone,
         policy,
     };
-    let rehearsal = Box::pin(PolicyRehearsal::run(&request)).await?;
+    let plan = Box::pin(PolicyRehearsal::run(&request)).await?;
     // The commands need no idempotency keys, because a repeated request plans only what is still missing.
-    for step in &rehearsal.steps {
+    for step in &plan.steps {
         for command in &step.commands {
             let command = command.clone().requested_by(caller.requester());
             app.controller.execute_on_leader(None, command).await.map_err(|refusal| {
@@ -97,7 +89,7 @@ pub(crate) async fn put(
         }
     }
     let user = caller.user().to_owned();
-    Ok(HttpResponse::Ok().json(run_blocking(move || report::summarize(&rehearsal, &user)).await?))
+    Ok(HttpResponse::Ok().json(run_blocking(move || report::summarize(&plan, &user)).await?))
 }
 
 /// Compares a policy with the cluster key by key, and lists what would follow from it. Changes nothing.
@@ -115,7 +107,7 @@ pub(crate) async fn dry_run(
     let (policy, zone) = (wanted.into_inner().0, zone.find_zone()?);
     let request =
         PolicyRequest { app: &app, caller: &caller, is_dry_run: true, workspace: scope.name(), zone, policy };
-    let rehearsal = Box::pin(PolicyRehearsal::run(&request)).await?;
+    let plan = Box::pin(PolicyRehearsal::run(&request)).await?;
     let (limits, user) = (app.read(|core| core.limits().clone()).await?, caller.user().to_owned());
-    Ok(HttpResponse::Ok().json(run_blocking(move || report::preview(&rehearsal, &limits, &user)).await?))
+    Ok(HttpResponse::Ok().json(run_blocking(move || report::preview(&plan, &limits, &user)).await?))
 }

@@ -1,7 +1,7 @@
 //! Lists and checks provider accounts, reads their sizes and quota, and deletes what another cluster has left there.
 
-use super::costs::{spending_view, sum_month_by_account};
-use super::{quotas, sizes as size_list};
+use super::costs::sum_month_by_account;
+use super::sizes as size_list;
 use crate::app::App;
 use crate::caller::Caller;
 use crate::idempotency_key::IdempotencyKey;
@@ -15,6 +15,8 @@ use tidegate_api::{
 };
 use tidegate_cloud::{CheckFinding, CheckVerdict, CloudAccount, SizeOffer, owner_tag};
 use tidegate_controller::on_thread;
+use tidegate_reconcile::capacity::pools::spending_view;
+use tidegate_reconcile::capacity::vm_quotas;
 use tidegate_reconcile::runs::costs;
 use tidegate_scheduler::access::Act;
 use tidegate_scheduler::command::{ClientCommand, CloudLimit, QuotaKey, RentalCommand};
@@ -222,7 +224,7 @@ pub(crate) async fn import_quota(
     if !query.dry_run {
         app.execute(&caller, key, command).await?;
     }
-    Ok(HttpResponse::Ok().json(Page::whole(keys.iter().map(|key| quotas::view(&after, key)).collect())))
+    Ok(HttpResponse::Ok().json(Page::whole(keys.iter().map(|key| vm_quotas::view(&after, key)).collect())))
 }
 
 /// Deletes the VMs, disks, network cards and addresses that another cluster has in an account, even if they are in use.

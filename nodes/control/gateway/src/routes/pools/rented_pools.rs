@@ -1,15 +1,13 @@
 //! Creates and describes pools whose nodes are rented VMs.
 
-use super::costs::{dollars, spending_view};
 use super::{agent_rights, providers, settings};
 use crate::app::App;
 use crate::caller::Caller;
 use crate::problem::{ApiError, ApiResult};
-use serde_json::{Value, json};
-use tidegate_api::{RentalView, read_region};
+use tidegate_api::read_region;
 use tidegate_cloud::{CloudAccount, PoolImage, SizeOffer, micros};
 use tidegate_controller::RentedSettings;
-use tidegate_scheduler::command::{ClientCommand, PoolSettings, RentalCommand, RentalTerms, SpendingLimits};
+use tidegate_scheduler::command::{ClientCommand, RentalCommand, RentalTerms, SpendingLimits};
 use tidegate_scheduler::resources::VmSize;
 use tidegate_scheduler::state::rentals::RentedPool;
 use tidegate_scheduler::time::Millis;
@@ -250,38 +248,4 @@ fn find_size<'a>(offers: &'a [SizeOffer], spec: &PoolSpec, provider: &str) -> Ap
         );
         ApiError::new(422, "unknown-size", "There is no such VM size", detail).at("size")
     })
-}
-
-/// Returns the `tidegate` map of a pool file that would recreate the pool, without the settings that all pools have.
-pub(super) fn file_settings(provider: &str, own: &RentedSettings, rental: &RentalTerms) -> Value {
-    let image = rental.image_source.as_ref().unwrap_or(&rental.image);
-    let mut all = json!({
-        "provider": provider, "image": Some(image).filter(|image| !image.is_empty()), "disk_gb": own.disk_gb,
-        "zones": own.zones, "public_ip": own.public_ip, "setup": own.setup, "conda": own.conda, "containers": own.containers,
-        "boot_timeout": format!("{}s", rental.boot_timeout.0 / 1000), "power_off_after": format!("{}s", own.power_off_after_s),
-        "shared_directories": Some(&own.shared_directories).filter(|all| !all.is_empty()),
-        "accelerator": own.accelerator, "checkpoint_store": own.checkpoint_store,
-        "mounts": Some(&own.mounts).filter(|mounts| !mounts.is_empty()),
-        "max_hourly_cost": rental.limits.hourly.map(dollars), "max_monthly_cost": rental.limits.monthly.map(dollars),
-        "fast_network": own.fast_network,
-    });
-    if let Some(keys) = all.as_object_mut() {
-        keys.retain(|_, value| !value.is_null());
-    }
-    all
-}
-
-pub(super) fn view(
-    state: &tidegate_scheduler::State,
-    settings: &PoolSettings,
-    pool: &RentedPool,
-) -> RentalView {
-    RentalView {
-        hourly_price: Some(settings.size.hourly_price_micros).filter(|price| *price > 0).map(dollars),
-        image: pool.image().to_owned(),
-        tags: RentedSettings::parse(&settings.provider).unwrap_or_default().tags,
-        warnings: Vec::new(),
-        image_failure: pool.image_failure.clone(),
-        spending: spending_view(state, &pool.meter, pool.terms.limits),
-    }
 }

@@ -1,9 +1,7 @@
 //! Lists and sets quota on the resources that runs hold.
 
-pub(super) mod warnings;
-
 use super::gpu_models::list_sizes_with;
-use super::quotas::{allowance_from, allowance_view};
+use super::quotas::allowance_from;
 use crate::app::{App, run_blocking};
 use crate::caller::Caller;
 use crate::idempotency_key::IdempotencyKey;
@@ -11,12 +9,13 @@ use crate::named_fields::JsonBody;
 use crate::problem::{ApiError, ApiResult};
 use crate::routes::parameters::{WorkspaceQuery, WorkspacesQuery};
 use actix_web::{HttpResponse, get, put, web};
-use tidegate_api::{Page, RunAllowance, RunQuotaPut, RunQuotaView, format_quota_unit, parse_quota_unit};
+use tidegate_api::{Page, RunQuotaPut, RunQuotaView, parse_quota_unit};
+use tidegate_reconcile::capacity::quota_warnings;
+use tidegate_reconcile::capacity::run_quotas::{view, view_unused};
 use tidegate_scheduler::allowance::Allowance;
 use tidegate_scheduler::command::ClientCommand;
 use tidegate_scheduler::run_quota::{PoolSelector, QuotaHolder, QuotaUnit, RunQuotaChange, RunQuotaKey};
 use tidegate_scheduler::state::quota::Now;
-use tidegate_scheduler::state::run_quota::RunQuotaAccount;
 use tidegate_scheduler::{Core, State};
 
 /// Lists the quotas on the resources that runs hold, with their usage.
@@ -65,7 +64,7 @@ pub(crate) async fn put(
     let response = run_blocking(move || {
         state.normalize_key(&mut change.key);
         let accounts = state.list_occupied_accounts(now);
-        warnings.extend(warnings::list_warnings(&state, &change, &accounts));
+        warnings.extend(quota_warnings::list_warnings(&state, &change, &accounts));
         let account = accounts.iter().find(|account| account.key == change.key);
         ApiResult::Ok(RunQuotaView { warnings, ..account.map_or_else(|| view_unused(&change.key), view) })
     });
@@ -118,44 +117,4 @@ pub(super) fn parse_change(workspace: String, wanted: RunQuotaPut) -> ApiResult<
     key.scope.except_partitions = except_partitions.into_iter().collect();
     let allowance = allowance.map(|allowance| allowance_from(allowance.into()));
     Ok(RunQuotaChange::new(key, limit.map(Allowance::capped).or(allowance)))
-}
-
-pub(super) fn view(account: &RunQuotaAccount) -> RunQuotaView {
-    let scale = account.key.scope.unit.scale();
-    let convert = |allowance| RunAllowance::from(allowance_view(allowance));
-    let spending = account.spending;
-    RunQuotaView {
-        allowance: account.allowance.map(convert),
-        limit: account.limit.map(|limit| limit / scale),
-        used: account.used as f64 / scale as f64,
-        budget: spending.and_then(|spending| {
-            convert(Allowance { budget: Some(spending.budget), ..Allowance::default() }).budget
-        }),
-        spent_hours: spending.map(|spending| spending.used as f64 / scale as f64 / 3_600_000.0),
-        budget_resets_in: spending.map(|spending| spending.resets_in.0 as f64 / 1000.0),
-        ..view_unused(&account.key)
-    }
-}
-
-/// Builds the view of a quota key that has neither an allowance nor usage.
-pub(super) fn view_unused(RunQuotaKey { scope, holder, .. }: &RunQuotaKey) -> RunQuotaView {
-    RunQuotaView {
-        unit: format_quota_unit(&scope.unit),
-        workspace: scope.workspace.clone().unwrap_or_default(),
-        team: if let QuotaHolder::Team(team) = holder { Some(team.clone()) } else { None },
-        user: if let QuotaHolder::User(user) = holder { Some(user.clone()) } else { None },
-        each_user: *holder == QuotaHolder::EachUser,
-        pool: if let PoolSelector::Named(pool) = &scope.pools { Some(pool.clone()) } else { None },
-        class: scope.class.clone(),
-        partition: scope.partition.clone(),
-        except_classes: scope.except_classes.iter().cloned().collect(),
-        except_partitions: scope.except_partitions.iter().cloned().collect(),
-        allowance: None,
-        limit: None,
-        used: 0.0,
-        budget: None,
-        spent_hours: None,
-        budget_resets_in: None,
-        warnings: Vec::new(),
-    }
 }

@@ -1,7 +1,7 @@
 //! Shows who holds what in each pool, with their shares and quotas, and which GPUs are free.
 
 use super::gpu_models::name_model_of_device;
-use super::{run_quotas, variant_name};
+use super::run_quotas::fork_with_time;
 use crate::app::{App, run_blocking};
 use crate::gpu_view::count_free_milli;
 use crate::problem::ApiResult;
@@ -14,6 +14,8 @@ use tidegate_api::{
     FairShareView, GpuModelView, NodeState, Page, PersonShareView, PoolShareView, RunQuotaView, ShareView,
     TeamShareView,
 };
+use tidegate_reconcile::capacity::pools::variant_name;
+use tidegate_reconcile::capacity::run_quotas;
 use tidegate_scheduler::access::principal;
 use tidegate_scheduler::forecast::{Fork, ShareFractions, list_shares};
 use tidegate_scheduler::gpus::Gpus;
@@ -43,8 +45,7 @@ pub(crate) struct ShareQuery {
 pub(crate) async fn list(app: web::Data<App>, query: web::Query<ShareQuery>) -> ApiResult {
     let ShareQuery { workspace, pool } = query.into_inner();
     let workspace = workspace.unwrap_or_else(|| DEFAULT_WORKSPACE.to_owned());
-    let read =
-        |core: &Core| (forecast_fork(core), run_quotas::fork_with_time(core).1, list_usable_nodes(core));
+    let read = |core: &Core| (forecast_fork(core), fork_with_time(core).1, list_usable_nodes(core));
     let (fork, now, usable) = app.read(read).await?;
     let items = run_blocking(move || {
         let state = fork.state();

@@ -2,10 +2,10 @@
 
 use crate::app::App;
 use crate::problem::ApiError;
-use crate::vocabulary::gpus;
 use actix_web::{HttpResponse, get, web};
 use serde::Deserialize;
 use tidegate_api::{Page, SizeView};
+use tidegate_reconcile::capacity::pools::gpus;
 use tidegate_scheduler::resources::VmSize;
 use tidegate_scheduler::state::pools::{DEFAULT_POOL, THIS_MACHINE};
 use tidegate_spec::PoolSpec;

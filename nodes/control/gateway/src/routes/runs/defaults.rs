@@ -41,13 +41,8 @@ pub(super) fn list_defaults(run: &LiveRun, job: &CommandJob) -> BTreeMap<String,
         ("priority", has_priority.then(|| run.priority.to_string())),
         ("preemptible", (run.protected && job.tidegate.preemptible.is_none()).then(|| "false".to_owned())),
         ("cpus", has_cpus.then(|| part.vcpu.to_string())),
-        ("memory", has_memory.then(|| format_memory(part.memory_mib))),
+        ("memory", has_memory.then(|| tidegate_api::LimitRaise::format_memory(part.memory_mib))),
         ("on_idle_gpus", idle_rule),
     ];
     all.into_iter().filter_map(|(key, value)| Some((key.to_owned(), value?))).collect()
-}
-
-/// Formats an amount of memory as job and pool files spell it.
-pub(crate) fn format_memory(mib: u64) -> String {
-    tidegate_api::LimitRaise::format_memory(mib)
 }

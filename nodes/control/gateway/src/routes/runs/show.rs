@@ -19,11 +19,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use tidegate_admission::parse_session;
 use tidegate_api::{AttemptView, ProgressView, RunDetails, RunSettings, RunSummary, Timestamp};
 use tidegate_history::RunRow;
-use tidegate_reconcile::retention;
+use tidegate_reconcile::capacity::pools;
 use tidegate_reconcile::runs::checkpoints::{count_saves, find_awaited_file};
 use tidegate_reconcile::runs::outputs::{DEFAULT_OUTPUT, OutputScope, RunOutputs, clash_notes};
 use tidegate_reconcile::runs::{costs, divergence, sessions};
-use tidegate_reconcile::trees;
+use tidegate_reconcile::{retention, trees};
 use tidegate_scheduler::Core;
 use tidegate_scheduler::access::principal;
 use tidegate_scheduler::event::requeue_reason;
@@ -415,7 +415,7 @@ pub(crate) fn summary(run: &LiveRun, row: &RunRow) -> RunSummary {
         ended_at: row.ended.filter(|_| run.state.is_over()).and_then(Timestamp::of),
         exit_code: end.and_then(history_view::exit_code),
         result: reason.or_else(|| end.map(|end| run.result(end))),
-        gpus: (run.gpu_milli > 0).then(|| vocabulary::gpus(run.gpu_milli)),
+        gpus: (run.gpu_milli > 0).then(|| pools::gpus(run.gpu_milli)),
         command: None,
         command_inputs: BTreeMap::new(),
         last_error: None,

@@ -1,6 +1,5 @@
 //! Lists what bookings have held, and what their holders have used.
 
-use super::view::describe_holder;
 use crate::app::{App, run_blocking};
 use crate::problem::ApiResult;
 use crate::routes::access::usage::{check_month, format_month};
@@ -8,6 +7,7 @@ use crate::routes::pools::run_quotas::fork_with_time;
 use actix_web::{HttpResponse, get, web};
 use serde::Deserialize;
 use tidegate_api::{BookingUsageView, Page};
+use tidegate_reconcile::capacity::booking_view::describe_holder;
 use utoipa::IntoParams;
 
 const HOUR_MILLIS: f64 = 3_600_000.0;

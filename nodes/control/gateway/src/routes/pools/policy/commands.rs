@@ -1,7 +1,5 @@
 //! Translates the items of a policy into commands.
 
-use super::objects::{PolicyObject, find_pool};
-use super::outcomes::list_machines;
 use super::owners::build_placeholder_token;
 use crate::app::App;
 use crate::caller::Caller;
@@ -14,11 +12,13 @@ use serde::de::DeserializeOwned;
 use serde_json::Value;
 use std::num::NonZeroU32;
 use tidegate_api::{BookingPut, PolicyItem, PolicyKind, PolicyPut, PolicyQuota};
+use tidegate_reconcile::policy::PolicyStep;
+use tidegate_reconcile::policy::objects::{PolicyObject, find_pool};
 use tidegate_scheduler::State;
 use tidegate_scheduler::access::{AccessRole, Roles, SERVER_USER, UserChange};
 use tidegate_scheduler::booking::BookingCommand;
 use tidegate_scheduler::command::{ClientCommand, RunLimits};
-use tidegate_scheduler::run_quota::{QuotaUnit, RunQuotaChange, TeamChange};
+use tidegate_scheduler::run_quota::{QuotaUnit, TeamChange};
 use tidegate_spec::{MemorySize, NamedZone, has_hidden_password, hide_passwords_in};
 
 pub(super) struct PolicyRequest<'a> {
@@ -29,16 +29,6 @@ pub(super) struct PolicyRequest<'a> {
     pub(super) workspace: String,
     pub(super) zone: NamedZone,
     pub(super) policy: PolicyPut,
-}
-
-/// The commands that bring one object to the state that a policy asks for.
-pub(super) struct PolicyStep {
-    pub(super) object: PolicyObject,
-    /// The index of the item, or `None` for a deletion.
-    pub(super) item: Option<usize>,
-    pub(super) commands: Vec<ClientCommand>,
-    pub(super) warnings: Vec<String>,
-    pub(super) is_skipped: bool,
 }
 
 #[derive(Default, Deserialize)]
@@ -74,53 +64,6 @@ pub(super) fn reject(detail: impl ToString) -> ApiError {
 
 fn parse<T: DeserializeOwned>(keys: &Value) -> ApiResult<T> {
     T::deserialize(keys).map_err(reject)
-}
-
-impl PolicyStep {
-    fn new(object: PolicyObject, commands: Vec<ClientCommand>) -> PolicyStep {
-        PolicyStep { object, item: None, commands, warnings: Vec::new(), is_skipped: false }
-    }
-
-    fn skip(object: PolicyObject, reason: String) -> PolicyStep {
-        PolicyStep { warnings: vec![reason], is_skipped: true, ..PolicyStep::new(object, Vec::new()) }
-    }
-
-    pub(super) fn delete(state: &State, object: PolicyObject) -> PolicyStep {
-        let command = match object.clone() {
-            PolicyObject::Workspace(name) => return PolicyStep::limit(name, RunLimits::default(), None),
-            PolicyObject::User(name) => ClientCommand::ChangeUser(UserChange::Remove { name }),
-            PolicyObject::VmQuota(key) => ClientCommand::SetQuota { key, allowance: None },
-            PolicyObject::Role(workspace, name) => ClientCommand::ChangeUser(UserChange::SetRole {
-                name,
-                workspace: Some(workspace),
-                role: None,
-            }),
-            PolicyObject::Pool(workspace, pool) => match find_pool(state, &workspace, &pool) {
-                Some((id, _)) if state.machines().has_pool(id) && !list_machines(state, id).is_empty() => {
-                    ClientCommand::PrunePool { workspace, pool }
-                }
-                _ => ClientCommand::DeletePool { workspace, pool, force: false },
-            },
-            PolicyObject::Team(workspace, name) => {
-                let mut change = TeamChange::new(workspace, name);
-                change.deletes = true;
-                ClientCommand::ChangeTeam(Box::new(change))
-            }
-            PolicyObject::Quota(key) => ClientCommand::SetRunQuota(Box::new(RunQuotaChange::new(key, None))),
-            PolicyObject::Booking(workspace, name) => {
-                ClientCommand::Booking(Box::new(BookingCommand::Delete { workspace, name }))
-            }
-        };
-        PolicyStep::new(object, vec![command])
-    }
-
-    fn limit(workspace: String, limits: RunLimits, max_bytes: Option<u64>) -> PolicyStep {
-        let commands = vec![
-            ClientCommand::SetWorkspace { workspace: workspace.clone(), limits },
-            ClientCommand::LimitStorage { workspace: workspace.clone(), max_bytes },
-        ];
-        PolicyStep::new(PolicyObject::Workspace(workspace), commands)
-    }
 }
 
 impl PolicyRequest<'_> {

@@ -1,7 +1,6 @@
 //! Applies a policy to a fork of the state, to find the commands that it needs and an order in which they succeed.
 
-use super::commands::{PolicyRequest, PolicyStep, reject};
-use super::objects::{PolicyObject, find_pool, list_objects};
+use super::commands::{PolicyRequest, reject};
 use super::owners;
 use crate::app::run_blocking;
 use crate::problem::{ApiError, ApiResult};
@@ -10,6 +9,8 @@ use crate::routes::pools::run_quotas::fork_with_time;
 use serde_json::Value;
 use std::collections::{BTreeMap, BTreeSet};
 use tidegate_api::{PolicyItem, PolicyKind};
+use tidegate_reconcile::policy::objects::{PolicyObject, find_pool, list_objects};
+use tidegate_reconcile::policy::{PolicyPlan, PolicyStep};
 use tidegate_scheduler::State;
 use tidegate_scheduler::access::{AccessRole, Requester, SERVER_USER, principal};
 
@@ -19,12 +20,9 @@ const MAX_ITEMS: usize = 10_000;
 const MAX_PASSES: usize = 4;
 
 pub(super) struct PolicyRehearsal {
-    pub(super) before: State,
-    pub(super) after: State,
-    /// The steps in the order in which they succeeded. One that changes nothing has no commands.
-    pub(super) steps: Vec<PolicyStep>,
-    /// The owners of the cluster who can sign in afterwards.
-    pub(super) owners: Vec<String>,
+    before: State,
+    after: State,
+    steps: Vec<PolicyStep>,
     /// The index of the item that defines each [normalized](PolicyObject::normalize) object.
     named: BTreeMap<PolicyObject, usize>,
 }
@@ -35,20 +33,15 @@ enum PolicyTask {
 }
 
 impl PolicyRehearsal {
-    pub(super) async fn run(request: &PolicyRequest<'_>) -> ApiResult<PolicyRehearsal> {
+    pub(super) async fn run(request: &PolicyRequest<'_>) -> ApiResult<PolicyPlan> {
         let items = &request.policy.items;
         if items.len().max(request.policy.skipped.len()) > MAX_ITEMS {
             return Err(reject(format!("a policy has at most {MAX_ITEMS} items; apply it in parts")));
         }
         let (mut before, now) = request.app.read(fork_with_time).await?;
         apply_now(&mut before, now, None, None)?;
-        let mut rehearsal = PolicyRehearsal {
-            after: before.fork(),
-            before,
-            steps: Vec::new(),
-            owners: Vec::new(),
-            named: BTreeMap::new(),
-        };
+        let mut rehearsal =
+            PolicyRehearsal { after: before.fork(), before, steps: Vec::new(), named: BTreeMap::new() };
         let order = BTreeSet::from_iter(items.iter().enumerate().map(|(at, item)| (item.kind, at)));
         let mut tasks = Vec::from_iter(order.into_iter().map(|(_, at)| PolicyTask::Put(at)));
         let mut result = rehearsal.complete(request, &mut tasks).await;
@@ -59,12 +52,9 @@ impl PolicyRehearsal {
             result = rehearsal.complete(request, &mut tasks).await;
         }
         result?;
-        rehearsal.owners = owners::check_remaining(request.app, &rehearsal.before, &rehearsal.after)?;
-        Ok(rehearsal)
-    }
-
-    pub(super) fn changes_nothing(&self) -> bool {
-        self.steps.iter().all(|step| step.commands.is_empty())
+        let PolicyRehearsal { before, after, steps, .. } = rehearsal;
+        let owners = owners::check_remaining(request.app, &before, &after)?;
+        Ok(PolicyPlan { before, after, steps, owners })
     }
 
     async fn refuse_pruning_skipped(

@@ -1,6 +1,7 @@
 //! Finds the machines, teams and users that a pool's rules name, and that do not exist.
 
-use super::run_quotas::warnings::is_known_team;
+use super::quota_warnings::is_known_team;
+use crate::policy::outcomes;
 use std::collections::BTreeSet;
 use tidegate_scheduler::State;
 use tidegate_scheduler::access::SERVER_USER;
@@ -31,12 +32,12 @@ fn list_teams(options: &PoolOptions) -> Vec<NameInRule<'_>> {
 }
 
 /// Warns of each rule of the pool `id` that names nothing that exists.
-pub(super) fn list_warnings(state: &State, id: PoolId) -> Vec<String> {
+pub fn list_warnings(state: &State, id: PoolId) -> Vec<String> {
     let Some((pool, options)) = state.pool(id).zip(state.find_pool_options(id)) else { return Vec::new() };
     let mut warnings = Vec::new();
 
     // A policy is usually applied before the first machine joins.
-    let joined = super::policy::list_machines(state, id);
+    let joined = outcomes::list_machines(state, id);
     for (name, partition) in options.partitions.iter().filter(|_| !joined.is_empty()) {
         let missing = Vec::from_iter(partition.machines.difference(&joined).cloned());
         if !missing.is_empty() {
@@ -65,7 +66,7 @@ pub(super) fn list_warnings(state: &State, id: PoolId) -> Vec<String> {
 }
 
 /// Warns of each rule in `workspace` that still names the `team`, which has been deleted.
-pub(super) fn warn_of_deleted_team(state: &State, workspace: &str, team: &String) -> Vec<String> {
+pub(crate) fn warn_of_deleted_team(state: &State, workspace: &str, team: &String) -> Vec<String> {
     let mut warnings = Vec::new();
     if is_known_team(state, workspace, team) {
         return warnings;

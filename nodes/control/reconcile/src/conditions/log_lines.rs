@@ -10,7 +10,7 @@ const PERIOD: Duration = Duration::from_secs(60);
 const LINES_PER_PERIOD: usize = 60;
 
 #[derive(Default)]
-pub(super) struct ConditionLog(RefCell<LineBudget>);
+pub(crate) struct ConditionLog(RefCell<LineBudget>);
 
 /// The lines that were wanted in the present period.
 #[derive(Default)]
@@ -37,7 +37,7 @@ impl LineBudget {
 
 impl ConditionLog {
     /// Logs the records that have begun or ended. Call this also without any, so that left-out lines are reported.
-    pub(super) fn write(&self, changes: &[ConditionRecord]) {
+    pub(crate) fn write(&self, changes: &[ConditionRecord]) {
         let mut budget = self.0.borrow_mut();
         if let left_out @ 1.. = budget.renew(Instant::now()) {
             tracing::warn!(

@@ -9,20 +9,20 @@ use tidegate_wire::usage::SaveTimes;
 
 /// The timestamps of an attempt, in order. Those that the attempt has not reached yet are set to the current time.
 #[derive(Clone, Copy, Debug, Default)]
-pub(super) struct AttemptMoments {
-    pub(super) number: u32,
-    pub(super) queued: WallMicros,
-    pub(super) placed: WallMicros,
-    pub(super) started: WallMicros,
-    pub(super) exited: WallMicros,
-    pub(super) ended: WallMicros,
-    pub(super) fate: AttemptFate,
-    pub(super) spent: SpentTime,
-    pub(super) saves: Option<SaveTimes>,
+pub(crate) struct AttemptMoments {
+    pub(crate) number: u32,
+    pub(crate) queued: WallMicros,
+    pub(crate) placed: WallMicros,
+    pub(crate) started: WallMicros,
+    pub(crate) exited: WallMicros,
+    pub(crate) ended: WallMicros,
+    pub(crate) fate: AttemptFate,
+    pub(crate) spent: SpentTime,
+    pub(crate) saves: Option<SaveTimes>,
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(super) enum AttemptFate {
+pub(crate) enum AttemptFate {
     /// The attempt runs, has succeeded, or was cancelled and not retried.
     #[default]
     Kept,
@@ -33,11 +33,11 @@ pub(super) enum AttemptFate {
 
 /// The parts of goodput, each in microseconds.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(super) struct TimeParts {
-    pub(super) kept: u64,
+pub(crate) struct TimeParts {
+    pub(crate) kept: u64,
     queue: u64,
     start: u64,
-    pub(super) lost: u64,
+    pub(crate) lost: u64,
     stalled: u64,
     storing: u64,
 }
@@ -55,14 +55,14 @@ impl AddAssign for TimeParts {
 
 impl TimeParts {
     /// Returns the mean time of so many instances.
-    pub(super) fn divide(self, instances: u32) -> Self {
+    pub(crate) fn divide(self, instances: u32) -> Self {
         let all = [self.kept, self.queue, self.start, self.lost, self.stalled, self.storing];
         let [kept, queue, start, lost, stalled, storing] = all.map(|micros| micros / u64::from(instances));
         Self { kept, queue, start, lost, stalled, storing }
     }
 
     /// Converts the parts to a view with the mean time per instance. Returns `None` if no time was spent.
-    pub(super) fn view(self, instances: u32) -> Option<GoodputView> {
+    pub(crate) fn view(self, instances: u32) -> Option<GoodputView> {
         let total = self.kept + self.queue + self.start + self.lost + self.stalled + self.storing;
         let seconds = |micros: u64| (micros / u64::from(instances)) as f64 / 1e6;
         (total > 0).then(|| GoodputView {
@@ -78,11 +78,11 @@ impl TimeParts {
     }
 }
 
-pub(super) type VisitAttempt<'a> = dyn FnMut(&AttemptMoments, TimeParts) + 'a;
+pub(crate) type VisitAttempt<'a> = dyn FnMut(&AttemptMoments, TimeParts) + 'a;
 
 /// Divides the time of `attempts` into the parts of goodput, and calls `visit` for each attempt. The attempts must
 /// share their checkpoints: they are those of one element, or of all instances of a distributed run.
-pub(super) fn divide(attempts: &[AttemptMoments], visit: &mut VisitAttempt<'_>) {
+pub(crate) fn divide(attempts: &[AttemptMoments], visit: &mut VisitAttempt<'_>) {
     let mut by_number: BTreeMap<u32, Vec<&AttemptMoments>> = BTreeMap::new();
     for attempt in attempts {
         by_number.entry(attempt.number).or_default().push(attempt);

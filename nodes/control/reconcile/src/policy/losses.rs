@@ -1,15 +1,15 @@
 //! Finds what a policy destroys for good, because applying the earlier policy does not bring it back.
 
+use super::PolicyPlan;
 use super::objects::{PolicyObject, find_pool};
-use super::rehearsal::PolicyRehearsal;
 use tidegate_scheduler::State;
 use tidegate_scheduler::access::SERVER_USER;
 use tidegate_scheduler::ids::{DEFAULT_POOL, PoolId};
 use tidegate_scheduler::run_quota::QuotaHolder;
 
 /// Lists each loss with the item that suffers it.
-pub(super) fn list(rehearsal: &PolicyRehearsal) -> Vec<(PolicyObject, String)> {
-    let PolicyRehearsal { before, after, steps, .. } = rehearsal;
+pub(crate) fn list(plan: &PolicyPlan) -> Vec<(PolicyObject, String)> {
+    let PolicyPlan { before, after, steps, .. } = plan;
     let mut losses = Vec::new();
     for step in steps.iter().filter(|step| !step.commands.is_empty()) {
         let details = match &step.object {

@@ -1,11 +1,11 @@
 //! The things that make up a policy, and their keys as a policy file has them.
 
-use crate::problem::ApiResult;
-use crate::routes::pools::{quotas, run_quotas, view_settings};
-use crate::routes::runs::defaults::format_memory;
+use crate::bookings::BookingDefinition;
+use crate::capacity::pools::view_settings;
+use crate::capacity::{run_quotas, vm_quotas};
+use crate::error::ReconcileResult;
 use serde_json::{Value, json};
-use tidegate_api::{PolicyKind, PolicyQuota, RunQuotaView};
-use tidegate_reconcile::bookings::BookingDefinition;
+use tidegate_api::{LimitRaise, PolicyKind, PolicyQuota, RunQuotaView};
 use tidegate_scheduler::access::{AccessRole, SERVER_USER};
 use tidegate_scheduler::booking::{Booking, BookingHolder};
 use tidegate_scheduler::command::QuotaKey;
@@ -21,7 +21,7 @@ const DURATION_KEYS: [&str; 7] =
 
 /// The identity of an item of a policy. Two strings are a workspace and a name.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum PolicyObject {
+pub enum PolicyObject {
     User(String),
     VmQuota(QuotaKey),
     Workspace(String),
@@ -33,10 +33,10 @@ pub(super) enum PolicyObject {
 }
 
 /// Lists the objects of the cluster's policy. Pools are in the order of their creation, which decides the default pool.
-pub(super) fn list_objects(state: &State) -> Vec<PolicyObject> {
+pub fn list_objects(state: &State) -> Vec<PolicyObject> {
     let mut objects = vec![PolicyObject::User(SERVER_USER.to_owned())];
     objects.extend(state.users().iter().map(|(name, _)| PolicyObject::User(name.to_owned())));
-    let of_vms = std::collections::BTreeSet::from_iter(quotas::list_granted(state));
+    let of_vms = std::collections::BTreeSet::from_iter(vm_quotas::list_granted(state));
     objects.extend(of_vms.into_iter().map(PolicyObject::VmQuota));
     objects.extend(state.workspaces().map(|workspace| PolicyObject::Workspace(workspace.name.to_string())));
     for (name, user) in state.users().iter().filter(|(_, user)| user.person().is_none()) {
@@ -70,13 +70,13 @@ pub(super) fn list_objects(state: &State) -> Vec<PolicyObject> {
     objects
 }
 
-pub(super) fn find_pool<'a>(state: &'a State, workspace: &str, name: &str) -> Option<(PoolId, &'a Pool)> {
+pub fn find_pool<'a>(state: &'a State, workspace: &str, name: &str) -> Option<(PoolId, &'a Pool)> {
     state.find_pool(state.workspace(workspace)?, name).filter(|(_, pool)| pool.is_open())
 }
 
 impl PolicyObject {
     /// Returns the kind, the workspace and the name.
-    pub(super) fn identify(&self) -> (PolicyKind, Option<String>, String) {
+    pub fn identify(&self) -> (PolicyKind, Option<String>, String) {
         match self.clone() {
             PolicyObject::User(name) => (PolicyKind::User, None, name),
             PolicyObject::VmQuota(QuotaKey { region, family, tier, workspace, team, .. }) => {
@@ -99,7 +99,7 @@ impl PolicyObject {
     }
 
     /// Returns the spelling that all names of this object share. Names of pools are case-insensitive.
-    pub(super) fn normalize(&self) -> PolicyObject {
+    pub fn normalize(&self) -> PolicyObject {
         match self {
             PolicyObject::Pool(workspace, name) => {
                 PolicyObject::Pool(workspace.clone(), name.to_ascii_lowercase())
@@ -109,20 +109,20 @@ impl PolicyObject {
     }
 
     /// Fails unless the object's own routes show it to `user`. Otherwise "unchanged" would confirm a guess.
-    pub(super) fn check_visible(&self, state: &State, user: &str) -> Result<(), Refusal> {
+    pub fn check_visible(&self, state: &State, user: &str) -> Result<(), Refusal> {
         let ((kind, workspace, _), users) = (self.identify(), state.users());
         let role = if kind == PolicyKind::Role { AccessRole::Owner } else { AccessRole::Reader };
         let is_visible = users.role(user, None).is_some()
             || users.role(user, workspace.as_deref()) >= Some(role)
-            || matches!(self, PolicyObject::VmQuota(key) if quotas::is_visible(state, user, key));
+            || matches!(self, PolicyObject::VmQuota(key) if vm_quotas::is_visible(state, user, key));
         if is_visible { Ok(()) } else { Err(Refusal::NotAllowed { user: user.to_owned(), role, workspace }) }
     }
 
     /// Returns the keys of the object, or `None` if `state` does not have it.
-    pub(super) fn describe(&self, state: &State) -> ApiResult<Option<Value>> {
+    pub fn describe(&self, state: &State) -> ReconcileResult<Option<Value>> {
         let keys = match self {
             PolicyObject::User(name) => describe_user(state, name),
-            PolicyObject::VmQuota(key) => quotas::view(state, key).allowance.map(|allowance| {
+            PolicyObject::VmQuota(key) => vm_quotas::view(state, key).allowance.map(|allowance| {
                 let QuotaKey { region, family, tier, workspace, team, .. } = key.clone();
                 let (region, tier) = (Some(region), Some(tier.to_string()));
                 json!(
@@ -175,7 +175,7 @@ impl PolicyObject {
                     except_partitions: Some(except_partitions).filter(|names| !names.is_empty()),
                     ..PolicyQuota::default()
                 };
-                json!(keys.with_allowance(quotas::allowance_view(allowance)))
+                json!(keys.with_allowance(vm_quotas::allowance_view(allowance)))
             }),
             PolicyObject::Booking(workspace, name) => state
                 .find_booking(workspace, name)
@@ -215,7 +215,11 @@ fn describe_user(state: &State, name: &str) -> Option<Value> {
 fn describe_limits(state: &State, name: &str) -> Option<Value> {
     let workspace = state.workspaces().find(|workspace| *workspace.name == *name)?;
     let format = |bytes: u64| {
-        if bytes.is_multiple_of(1 << 20) { format_memory(bytes >> 20) } else { format!("{bytes}B") }
+        if bytes.is_multiple_of(1 << 20) {
+            LimitRaise::format_memory(bytes >> 20)
+        } else {
+            format!("{bytes}B")
+        }
     };
     let (limits, storage) = (workspace.limits, workspace.storage.map(|limit| format(limit.max_bytes)));
     (limits.max_running.is_some() || limits.max_open.is_some() || storage.is_some()).then(
@@ -228,7 +232,7 @@ fn describe_pool(state: &State, id: PoolId, pool: &Pool) -> Value {
     if state.machines().has_pool(id) && !pool.is_unequal() {
         let (size, keys) = (pool.capacity(), &mut file["tidegate"]);
         keys["cpus"] = size.vcpu.into();
-        keys["memory"] = format_memory(size.memory_mib).into();
+        keys["memory"] = LimitRaise::format_memory(size.memory_mib).into();
         keys["gpus"] = (size.gpu_milli / 1000).into();
     }
     if let Some(keys) = file.as_object_mut() {
@@ -238,7 +242,7 @@ fn describe_pool(state: &State, id: PoolId, pool: &Pool) -> Value {
 }
 
 /// Returns the keys of a booking with absolute times, since `friday` or `now` would mean something else later.
-fn describe_booking(booking: &Booking) -> ApiResult<Value> {
+fn describe_booking(booking: &Booking) -> ReconcileResult<Value> {
     let (BookingDefinition { mut keys, time_zone, times }, zone) = BookingDefinition::decode(booking)?;
     let [start, end] = times.format_first_window(&zone);
     keys.end = keys.end.and(Some(end));

@@ -2,8 +2,8 @@
 //! others.
 
 use super::division::{self, AttemptFate, AttemptMoments, VisitAttempt};
-use crate::app::App;
-use crate::problem::{ApiResult, internal};
+use crate::error::{ReconcileResult, internal};
+use crate::services::Services;
 use std::collections::BTreeMap;
 use tidegate_controller::Controller;
 use tidegate_history::{AttemptRow, EventFilter, RunHistory};
@@ -17,9 +17,9 @@ use tidegate_scheduler::time::{Millis, WallMicros};
 use tidegate_wire::artifacts::Artifacts;
 
 /// A reader that computes goodput from a snapshot of the cluster's state.
-pub(super) struct GoodputReader {
-    pub(super) state: State,
-    pub(super) now: WallMicros,
+pub(crate) struct GoodputReader {
+    pub(crate) state: State,
+    pub(crate) now: WallMicros,
     cluster_now: Millis,
     /// The phase of each attempt that is on a node, and the time at which that phase started.
     phases: BTreeMap<Fence, (Phase, WallMicros)>,
@@ -35,7 +35,7 @@ struct GoodputEvents {
 }
 
 impl GoodputEvents {
-    fn of(history: &RunHistory, run: RunId) -> ApiResult<Self> {
+    fn of(history: &RunHistory, run: RunId) -> ReconcileResult<Self> {
         let mut events = Self::default();
         history.scan_events(EventFilter::Run(run), None, |event| {
             match event.what {
@@ -63,7 +63,7 @@ impl GoodputEvents {
 }
 
 /// Classifies how an attempt ended, based only on its own `row`.
-pub(super) fn fate(row: &AttemptRow) -> AttemptFate {
+pub(crate) fn fate(row: &AttemptRow) -> AttemptFate {
     match (row.report.as_ref().map(|report| &report.end), row.reason.as_deref()) {
         (None | Some(End::Succeeded | End::Stopped), None) => AttemptFate::Kept,
         (_, Some(reason)) if requeue_reason::cause(reason) == Some(StopCause::GangBroken) => {
@@ -77,7 +77,7 @@ pub(super) fn fate(row: &AttemptRow) -> AttemptFate {
 }
 
 impl GoodputReader {
-    pub(super) async fn new(app: &App) -> ApiResult<Self> {
+    pub(crate) async fn new(app: &Services) -> ReconcileResult<Self> {
         let controller = app.controller.clone();
         app.read(move |core| {
             let phase = |fence| core.watch().seen(fence).map(|seen| (fence, (seen.phase, seen.at)));
@@ -93,12 +93,12 @@ impl GoodputReader {
     }
 
     /// Calls `visit` with each attempt of a run and the parts of its time. Blocks on the history database.
-    pub(super) fn divide(
+    pub(crate) fn divide(
         &self,
         history: &RunHistory,
         id: RunId,
         visit: &mut VisitAttempt<'_>,
-    ) -> ApiResult<()> {
+    ) -> ReconcileResult<()> {
         let Some(run) = self.state.run(id) else { return Ok(()) };
         let events = GoodputEvents::of(history, id)?;
         // Time before the run's earliest start time does not count as waiting for a node.
@@ -129,7 +129,7 @@ impl GoodputReader {
         rows: &[AttemptRow],
         first_queued: WallMicros,
         events: &GoodputEvents,
-    ) -> ApiResult<Vec<AttemptMoments>> {
+    ) -> ReconcileResult<Vec<AttemptMoments>> {
         let mut all = Vec::new();
         // The queue time of each attempt, taken from rank 0, which comes first. An elastic run's rank did not wait
         // during the attempts that it skipped.
@@ -187,7 +187,11 @@ impl GoodputReader {
     }
 }
 
-fn ended_moments(row: &AttemptRow, ended: WallMicros, events: &GoodputEvents) -> ApiResult<AttemptMoments> {
+fn ended_moments(
+    row: &AttemptRow,
+    ended: WallMicros,
+    events: &GoodputEvents,
+) -> ReconcileResult<AttemptMoments> {
     let spent = events.spent.get(&row.fence).copied().unwrap_or_default();
     let attempt = AttemptMoments {
         started: row.placed,
@@ -206,4 +210,30 @@ fn ended_moments(row: &AttemptRow, ended: WallMicros, events: &GoodputEvents) ->
             AttemptMoments { started: report.started, exited: report.ended, saves, ..attempt }
         }
     })
+}
+
+/// Returns the element of the most recent attempt of `run` that stalled and has ended. `attempt` limits the search to
+/// one attempt number. Blocks on the history database.
+pub fn find_last_stalled(
+    history: &RunHistory,
+    run: RunId,
+    attempt: Option<u32>,
+) -> ReconcileResult<Option<u32>> {
+    let mut newest_first = Vec::new();
+    history.scan_events(EventFilter::Run(run), None, |event| {
+        if let What::Spent { fence, time, .. } = event.what
+            && time.stalled.0 > 0
+        {
+            newest_first.push(fence);
+        }
+        true
+    })?;
+    for fence in newest_first {
+        if let Some(row) = history.attempt(fence)?
+            && attempt.is_none_or(|number| number == row.attempt)
+        {
+            return Ok(Some(row.slot.element));
+        }
+    }
+    Ok(None)
 }

@@ -1,11 +1,9 @@
 //! Reports what a policy changes, and what follows from that.
 
-use super::commands::PolicyStep;
 use super::objects::{PolicyObject, find_pool};
-use super::rehearsal::PolicyRehearsal;
-use super::{losses, outcomes};
-use crate::problem::ApiResult;
-use crate::routes::pools::{bookings, quotas, run_quotas, unknown_names};
+use super::{PolicyPlan, PolicyStep, losses, outcomes};
+use crate::capacity::{booking_view, quota_warnings, unknown_names, vm_quotas};
+use crate::error::ReconcileResult;
 use serde_json::Value;
 use std::collections::BTreeMap;
 use tidegate_api::{
@@ -18,16 +16,16 @@ use tidegate_scheduler::{Limits, State};
 use tidegate_spec::hide_passwords_in;
 
 /// Reports the changes, and those of their consequences that `user` may see.
-pub(super) fn summarize(rehearsal: &PolicyRehearsal, user: &str) -> ApiResult<PolicyApplied> {
-    let PolicyRehearsal { before, after, .. } = rehearsal;
-    let mut applied = PolicyApplied { changes: list_changes(rehearsal)?, ..PolicyApplied::default() };
+pub fn summarize(plan: &PolicyPlan, user: &str) -> ReconcileResult<PolicyApplied> {
+    let PolicyPlan { before, after, .. } = plan;
+    let mut applied = PolicyApplied { changes: list_changes(plan)?, ..PolicyApplied::default() };
     if before.users().role(user, None).is_some() {
-        applied.owners.clone_from(&rehearsal.owners);
+        applied.owners.clone_from(&plan.owners);
     }
-    if rehearsal.changes_nothing() {
+    if plan.changes_nothing() {
         return Ok(applied);
     }
-    applied.irreversible = describe_items(before, user, losses::list(rehearsal));
+    applied.irreversible = describe_items(before, user, losses::list(plan));
     applied.machines_without_pool = outcomes::list_pruned_pools(before, after);
     applied.runs_without_rights =
         describe_runs(before, user, outcomes::list_runs_without_rights(before, after));
@@ -36,10 +34,10 @@ pub(super) fn summarize(rehearsal: &PolicyRehearsal, user: &str) -> ApiResult<Po
 }
 
 /// Reports like [`summarize`], and also simulates which runs would be stopped or blocked.
-pub(super) fn preview(rehearsal: &PolicyRehearsal, limits: &Limits, user: &str) -> ApiResult<PolicyApplied> {
-    let PolicyRehearsal { before, after, .. } = rehearsal;
-    let mut applied = summarize(rehearsal, user)?;
-    if !rehearsal.changes_nothing() {
+pub fn preview(plan: &PolicyPlan, limits: &Limits, user: &str) -> ReconcileResult<PolicyApplied> {
+    let PolicyPlan { before, after, .. } = plan;
+    let mut applied = summarize(plan, user)?;
+    if !plan.changes_nothing() {
         let [old, new] = [before, after].map(|state| Fork::of_state(state, limits.clone()));
         applied.stopped = describe_runs(before, user, list_newly_stopped(&old, &new));
         applied.blocked = describe_runs(before, user, list_newly_blocked(before, after));
@@ -73,9 +71,9 @@ fn describe_items(state: &State, user: &str, items: Vec<(PolicyObject, String)>)
     visible
 }
 
-fn list_changes(rehearsal: &PolicyRehearsal) -> ApiResult<Vec<PolicyChange>> {
+fn list_changes(plan: &PolicyPlan) -> ReconcileResult<Vec<PolicyChange>> {
     let describe = |step: &PolicyStep| {
-        let (old, new) = (step.object.describe(&rehearsal.before)?, step.object.describe(&rehearsal.after)?);
+        let (old, new) = (step.object.describe(&plan.before)?, step.object.describe(&plan.after)?);
         let effect = match (&old, &new) {
             _ if step.is_skipped => PolicyItemEffect::Skipped,
             _ if old == new => PolicyItemEffect::Unchanged,
@@ -86,9 +84,9 @@ fn list_changes(rehearsal: &PolicyRehearsal) -> ApiResult<Vec<PolicyChange>> {
         let mut differences = Vec::new();
         compare("", &old.unwrap_or_default(), &new.unwrap_or_default(), &mut differences);
         let (kind, workspace, name) = step.object.identify();
-        let mut warnings = [step.warnings.clone(), list_warnings(rehearsal, step)?].concat();
+        let mut warnings = [step.warnings.clone(), list_warnings(plan, step)?].concat();
         if effect == PolicyItemEffect::Created {
-            warnings.extend(warn_of_similar_name(&rehearsal.after, &step.object));
+            warnings.extend(warn_of_similar_name(&plan.after, &step.object));
         }
         Ok(PolicyChange {
             item: step.item.map(|at| at as u32),
@@ -100,7 +98,7 @@ fn list_changes(rehearsal: &PolicyRehearsal) -> ApiResult<Vec<PolicyChange>> {
             warnings,
         })
     };
-    rehearsal.steps.iter().map(describe).collect()
+    plan.steps.iter().map(describe).collect()
 }
 
 /// Adds the keys below `path` whose values differ to `found`.
@@ -121,14 +119,14 @@ fn compare(path: &str, old: &Value, new: &Value, found: &mut Vec<KeyDifference>)
 
 /// Lists the warnings about a step that depend on the whole policy.
 fn list_warnings(
-    PolicyRehearsal { before, after, .. }: &PolicyRehearsal,
+    PolicyPlan { before, after, .. }: &PolicyPlan,
     step: &PolicyStep,
-) -> ApiResult<Vec<String>> {
+) -> ReconcileResult<Vec<String>> {
     Ok(match (step.commands.first(), &step.object) {
         (Some(ClientCommand::SetRunQuota(change)), _) => {
-            run_quotas::warnings::list_warnings(after, change, &after.run_quota().list_accounts(after.moment()))
+            quota_warnings::list_warnings(after, change, &after.run_quota().list_accounts(after.moment()))
         }
-        (Some(ClientCommand::SetQuota { key, .. }), _) => quotas::list_warnings(after, key),
+        (Some(ClientCommand::SetQuota { key, .. }), _) => vm_quotas::list_warnings(after, key),
         (Some(_), PolicyObject::Team(workspace, team)) if step.item.is_none() => {
             unknown_names::warn_of_deleted_team(after, workspace, team)
         }
@@ -138,7 +136,7 @@ fn list_warnings(
             is_moved.then(|| format!("it replaces {old} as the default team of {user}; to keep that, give team {old} `default_for: [{user}]`"))
         })),
         (Some(_), PolicyObject::Booking(workspace, name)) => match after.find_booking(workspace, name) {
-            Some(stored) => bookings::view::build(after, stored, after.wall())?.warnings,
+            Some(stored) => booking_view::build(after, stored, after.wall())?.warnings,
             None => Vec::from_iter(warn_of_ended_maintenance(before, workspace, name)),
         },
         (_, PolicyObject::Pool(workspace, name)) => warn_of_unknown_names(after, workspace, name),

@@ -7,7 +7,7 @@ use tidegate_api::{ConditionRecord, ConditionView, Timestamp, format_wall};
 use tidegate_scheduler::time::WallMicros;
 
 /// How long a record is kept after its end.
-pub(crate) const KEPT_FOR: Duration = Duration::from_secs(30 * 86_400);
+pub const KEPT_FOR: Duration = Duration::from_secs(30 * 86_400);
 /// The maximum number of ended records of one kind, so that a flood of one kind displaces no other.
 const MAX_ENDED: usize = 500;
 /// The maximum number of conditions of one kind that are recorded at one time. One more stands for the rest.
@@ -37,10 +37,10 @@ impl JournalScope<'_> {
 
 /// The records of one controller. Each method that changes them returns those that have begun or ended.
 #[derive(Clone, Default, Serialize, Deserialize)]
-pub(crate) struct ConditionJournal {
+pub struct ConditionJournal {
     records: Vec<ConditionRecord>,
     /// When the last complete backup that a client has confirmed was stored, in seconds since 1970.
-    pub(crate) last_backup: Option<i64>,
+    pub last_backup: Option<i64>,
     /// The time of the previous observation, for each condition that it found to have begun or ended. A change counts
     /// only if the next observation confirms it, so that a restart or an election leaves no records.
     #[serde(skip)]
@@ -49,12 +49,12 @@ pub(crate) struct ConditionJournal {
 
 impl ConditionJournal {
     /// Lists the records that are open, or that ended at `since` or later.
-    pub(crate) fn list_since(&self, since: &Timestamp) -> Vec<ConditionRecord> {
+    pub fn list_since(&self, since: &Timestamp) -> Vec<ConditionRecord> {
         let is_recent = |record: &&ConditionRecord| record.ended.as_ref().is_none_or(|ended| ended >= since);
         self.records.iter().filter(is_recent).cloned().collect()
     }
 
-    pub(crate) fn list_open(&self) -> Vec<ConditionView> {
+    pub fn list_open(&self) -> Vec<ConditionView> {
         let open = self.records.iter().filter(|record| record.ended.is_none());
         open.map(|record| record.condition.clone()).collect()
     }
@@ -106,7 +106,7 @@ impl ConditionJournal {
         changes
     }
 
-    pub(super) fn add_events(&mut self, events: Vec<ConditionView>, now: &Timestamp) -> Vec<ConditionRecord> {
+    pub(crate) fn add_events(&mut self, events: Vec<ConditionView>, now: &Timestamp) -> Vec<ConditionRecord> {
         let to_record =
             |condition| ConditionRecord { condition, began: now.clone(), ended: Some(now.clone()) };
         let added: Vec<ConditionRecord> = limit(events).into_iter().map(to_record).collect();
@@ -116,7 +116,7 @@ impl ConditionJournal {
     }
 
     /// Takes over the leader's open and recent records. An open record that the leader lacks ends `now`.
-    pub(super) fn adopt(&mut self, copied: Vec<ConditionRecord>, now: &Timestamp) -> Vec<ConditionRecord> {
+    pub(crate) fn adopt(&mut self, copied: Vec<ConditionRecord>, now: &Timestamp) -> Vec<ConditionRecord> {
         self.unconfirmed.clear();
         let mut changes = Vec::new();
         let mut is_confirmed = vec![false; self.records.len()];

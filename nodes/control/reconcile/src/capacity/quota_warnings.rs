@@ -10,11 +10,7 @@ use tidegate_scheduler::state::pools::Pool;
 use tidegate_scheduler::state::run_quota::RunQuotaAccount;
 
 /// Lists the warnings about a change. `state` and `accounts` already include it.
-pub(in crate::routes::pools) fn list_warnings(
-    state: &State,
-    change: &RunQuotaChange,
-    accounts: &[RunQuotaAccount],
-) -> Vec<String> {
+pub fn list_warnings(state: &State, change: &RunQuotaChange, accounts: &[RunQuotaAccount]) -> Vec<String> {
     let Some(allowance) = change.allowance else { return Vec::new() };
     let key = &change.key;
     let pools: Vec<(PoolId, &Pool)> =

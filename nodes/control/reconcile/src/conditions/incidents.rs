@@ -1,11 +1,10 @@
 //! Describes events as conditions without a duration: lost nodes, interrupted runs and changes of leader.
 
-use crate::app::{App, run_blocking};
-use crate::problem::ApiResult;
+use crate::error::ReconcileResult;
+use crate::services::{Services, run_blocking};
 use std::collections::{BTreeMap, BTreeSet};
 use tidegate_api::{BlockageSubject, ConditionView, Severity, TakeoverEffect, TakeoverRun};
 use tidegate_controller::{IncidentBatch, name_machine};
-use tidegate_history::HistoryError;
 use tidegate_scheduler::State;
 use tidegate_scheduler::event::{NodeChange, What};
 use tidegate_scheduler::ids::{ControllerId, Fence, NodeId, RunId};
@@ -13,7 +12,7 @@ use tidegate_scheduler::ids::{ControllerId, Fence, NodeId, RunId};
 /// The maximum number of runs that one event names.
 const NAMED: usize = 5;
 
-pub(super) fn describe_takeover(leader: ControllerId, former: ControllerId) -> ConditionView {
+pub(crate) fn describe_takeover(leader: ControllerId, former: ControllerId) -> ConditionView {
     let subject = format!("c{}", former.0);
     let text = format!("c{} took over as the leader from {subject}", leader.0);
     let remedy = format!(
@@ -23,7 +22,7 @@ pub(super) fn describe_takeover(leader: ControllerId, former: ControllerId) -> C
 }
 
 /// Describes the events of `batch`. Runs that were interrupted on one machine for one reason share a description.
-pub(super) async fn describe(app: &App, batch: IncidentBatch) -> ApiResult<Vec<ConditionView>> {
+pub(crate) async fn describe(app: &Services, batch: IncidentBatch) -> ReconcileResult<Vec<ConditionView>> {
     let nodes = find_nodes(app, &batch).await?;
     let state = app.read(|core| core.state().fork()).await?;
     let mut found = Vec::new();
@@ -89,7 +88,7 @@ fn describe_taken_over(run: &TakeoverRun) -> ConditionView {
 }
 
 /// Finds the nodes of the attempts that `batch` has queued again. Only history still knows them.
-async fn find_nodes(app: &App, batch: &IncidentBatch) -> ApiResult<BTreeMap<Fence, NodeId>> {
+async fn find_nodes(app: &Services, batch: &IncidentBatch) -> ReconcileResult<BTreeMap<Fence, NodeId>> {
     let mut fences = Vec::new();
     for event in &batch.events {
         if let What::Requeued { fence, .. } = event.what {
@@ -102,7 +101,7 @@ async fn find_nodes(app: &App, batch: &IncidentBatch) -> ApiResult<BTreeMap<Fenc
         for fence in fences {
             nodes.extend(history.attempt(fence)?.map(|attempt| (fence, attempt.node)));
         }
-        Ok::<_, HistoryError>(nodes)
+        Ok(nodes)
     })
     .await
 }

@@ -13,7 +13,7 @@ use tidegate_scheduler::state::pools::Pool;
 use tidegate_scheduler::state::runs::Run;
 
 /// Lists the names of the machines that have joined `pool`.
-pub(in crate::routes::pools) fn list_machines(state: &State, pool: PoolId) -> BTreeSet<String> {
+pub(crate) fn list_machines(state: &State, pool: PoolId) -> BTreeSet<String> {
     let mut names = BTreeSet::new();
     for (id, machine) in state.machines().nodes() {
         if !machine.is_revoked && state.node(id).is_some_and(|node| node.pool == pool) {
@@ -23,7 +23,7 @@ pub(in crate::routes::pools) fn list_machines(state: &State, pool: PoolId) -> BT
     names
 }
 
-pub(super) fn list_pruned_pools(before: &State, after: &State) -> Vec<PrunedPoolView> {
+pub(crate) fn list_pruned_pools(before: &State, after: &State) -> Vec<PrunedPoolView> {
     let was_open = |id| before.pool(id).is_some_and(Pool::is_open);
     let pruned = after.pools().filter(|(id, pool)| pool.is_pruned && was_open(*id));
     let describe = |(id, pool): (PoolId, &Pool)| PrunedPoolView {
@@ -35,7 +35,7 @@ pub(super) fn list_pruned_pools(before: &State, after: &State) -> Vec<PrunedPool
 }
 
 /// Lists the unfinished runs whose owners lose a right that the run uses, each with the reason.
-pub(super) fn list_runs_without_rights(before: &State, after: &State) -> BTreeMap<RunId, String> {
+pub(crate) fn list_runs_without_rights(before: &State, after: &State) -> BTreeMap<RunId, String> {
     let mut runs = BTreeMap::new();
     for (id, run) in before.runs().iter().filter(|(_, run)| run.ended.is_none()) {
         let missing = list_missing_rights(after, id, run);
@@ -95,7 +95,7 @@ fn list_missing_rights(state: &State, id: RunId, run: &Run) -> Vec<String> {
 }
 
 /// Lists the quotas that applied to a user `before`, and apply to no user `after`, each with the reason.
-pub(super) fn list_unused_quotas(before: &State, after: &State) -> Vec<(PolicyObject, String)> {
+pub(crate) fn list_unused_quotas(before: &State, after: &State) -> Vec<(PolicyObject, String)> {
     let mut unused = Vec::new();
     for account in after.run_quota().list_accounts(after.moment()) {
         let key = account.key;

@@ -2,8 +2,8 @@
 
 use super::division::{AttemptFate, AttemptMoments, TimeParts};
 use super::reader::{GoodputReader, fate};
-use crate::live_view::LiveRun;
-use crate::problem::ApiResult;
+use crate::error::ReconcileResult;
+use crate::runs::live::LiveRun;
 use std::collections::BTreeSet;
 use tidegate_api::SaveAdvice;
 use tidegate_history::RunHistory;
@@ -21,7 +21,7 @@ const MIN_SAVE_SECONDS: f64 = 1.0;
 
 /// The totals of a run's checkpoint saves, and of the work that it lost to interruptions.
 #[derive(Default)]
-pub(super) struct SavingRecord {
+pub(crate) struct SavingRecord {
     worked: u64,
     lost: u64,
     saves: u64,
@@ -29,7 +29,7 @@ pub(super) struct SavingRecord {
 }
 
 impl SavingRecord {
-    pub(super) fn add(&mut self, attempt: &AttemptMoments, parts: TimeParts) {
+    pub(crate) fn add(&mut self, attempt: &AttemptMoments, parts: TimeParts) {
         self.worked += parts.kept + parts.lost;
         if attempt.fate == AttemptFate::Interrupted {
             self.lost += parts.lost;
@@ -39,13 +39,13 @@ impl SavingRecord {
         self.save_millis = self.save_millis.saturating_add(times.millis);
     }
 
-    pub(super) fn compute_advice(
+    pub(crate) fn compute_advice(
         &self,
         history: &RunHistory,
         reader: &GoodputReader,
         run: &LiveRun,
         instances: u32,
-    ) -> ApiResult<Option<SaveAdvice>> {
+    ) -> ReconcileResult<Option<SaveAdvice>> {
         if run.pool.is_empty() || self.lost < COSTLY_MICROS || self.lost_share() < COSTLY_SHARE {
             return Ok(None);
         }
