@@ -2,16 +2,13 @@
 
 mod excess;
 
-use std::{
-    collections::BTreeSet,
-    fs::{self, File, Metadata},
-    io,
-    os::{fd::OwnedFd, unix::fs::MetadataExt},
-    path::Path,
-};
+use std::{collections::BTreeSet, convert::Infallible, fs::File, io, os::fd::OwnedFd, path::Path};
 
 use tidegate_spec::KEEP_FILES_BYTES;
-use tidegate_store::{CodeFiles, is_cache_or_environment};
+use tidegate_store::{
+    CodeFiles, EntryMetadata, FolderVisitor, UnreadableFolder, WalkOrder, WalkedEntry, has_vanished,
+    is_cache_or_environment, walk_folder,
+};
 
 pub(crate) use excess::{Excess, size};
 
@@ -40,7 +37,7 @@ pub(crate) struct WorkdirRules {
 #[derive(Debug)]
 pub(crate) struct WrittenEntry {
     pub(crate) path: String,
-    pub(crate) found: Metadata,
+    pub(crate) found: EntryMetadata,
 }
 
 /// The difference between a working directory and its code.
@@ -80,8 +77,8 @@ impl WorkdirRules {
         };
         let resolver = LinkResolver::open(work);
         let mut walk =
-            WorkdirWalk { rules: self, work, root, resolver, code_found: 0, changes: Default::default() };
-        walk.visit("");
+            WorkdirWalk { rules: self, root: &root, resolver, code_found: 0, changes: Default::default() };
+        let Ok(()) = walk_folder(&root, WalkOrder::DepthFirst, None, &mut walk);
 
         let WorkdirWalk { mut changes, code_found, .. } = walk;
         if code_found < self.code.count() {
@@ -98,60 +95,64 @@ pub(crate) fn is_output(path: &str) -> bool {
     KEPT_FOLDERS.iter().any(|kept| Path::new(path).starts_with(kept))
 }
 
-/// Returns `true` if `error` means that the command has just deleted or replaced an entry.
-pub(crate) fn has_vanished(error: &io::Error) -> bool {
-    matches!(error.kind(), io::ErrorKind::NotFound | io::ErrorKind::NotADirectory)
-}
-
 struct WorkdirWalk<'a> {
     rules: &'a WorkdirRules,
-    work: &'a Path,
-    root: OwnedFd,
+    root: &'a OwnedFd,
     resolver: Option<LinkResolver>,
     /// How many entries of the code are still there. Deletions are searched only if some are missing.
     code_found: usize,
     changes: WorkdirScan,
 }
 
-impl WorkdirWalk<'_> {
-    /// Visits the entries of a directory. `above` is its path with a final `/`, or empty for the top.
-    fn visit(&mut self, above: &str) {
-        // Close the directory before descending, so that deep nesting needs no more descriptors.
-        let mut mounts = Vec::new();
-        let mut list = || -> io::Result<Vec<(String, Metadata)>> {
-            let mut listed = Vec::new();
-            for entry in fs::read_dir(self.work.join(above))? {
-                let entry = entry?;
-                let path = format!("{above}{}", entry.file_name().to_string_lossy());
-                if self.is_skipped(&path) {
-                    continue;
-                }
-                if self.resolver.as_ref().is_some_and(|resolver| resolver.is_remote_mount(&path)) {
-                    mounts.push(path);
-                    continue;
-                }
-                match entry.metadata() {
-                    Err(error) if has_vanished(&error) => {}
-                    found => listed.push((path, found?)),
-                }
-            }
-            Ok(listed)
-        };
-        let listed = list();
-        self.changes.mounts.append(&mut mounts);
-        match listed {
-            Ok(listed) => {
-                for (path, found) in listed {
-                    self.visit_entry(path, found);
-                }
-            }
-            Err(error) if has_vanished(&error) => {}
-            Err(error) => {
-                self.changes.lost.push((format!("./{above}"), format!("it cannot be read: {error}")))
-            }
+/// A directory below the top, with the number of written entries that were found before it.
+struct EnteredDirectory {
+    found: EntryMetadata,
+    written: usize,
+}
+
+impl FolderVisitor for WorkdirWalk<'_> {
+    type Context = Option<EnteredDirectory>;
+    type Error = Infallible;
+
+    fn visit(
+        &mut self,
+        entry: &WalkedEntry<'_>,
+        _above: &Self::Context,
+    ) -> Result<Option<Self::Context>, Infallible> {
+        let path = entry.path.clone();
+        if self.is_skipped(&path) {
+            return Ok(None);
         }
+        if self.resolver.as_ref().is_some_and(|resolver| resolver.is_remote_mount(&path)) {
+            self.changes.mounts.push(path);
+            return Ok(None);
+        }
+
+        match entry.inspect() {
+            Ok(found) => return Ok(self.add_entry(path, found).map(Some)),
+            Err(error) => self.lose(path, &error),
+        }
+        Ok(None)
     }
 
+    fn fail(&mut self, folder: UnreadableFolder<'_>, _context: &Self::Context) -> Result<(), Infallible> {
+        let path = if folder.path.is_empty() { "./".to_owned() } else { format!("./{}/", folder.path) };
+        self.lose(path, &folder.error);
+        Ok(())
+    }
+
+    fn leave(&mut self, path: &str, entered: Self::Context) {
+        let Some(EnteredDirectory { found, written }) = entered else { return };
+        let is_given = KEPT_FOLDERS.contains(&path)
+            || self.rules.code.has_directory(path)
+            || self.rules.checkpoint_dir.as_ref().is_some_and(|saved| saved.starts_with(&format!("{path}/")));
+        if !is_given || self.changes.written.len() > written {
+            self.changes.written.push(WrittenEntry { path: path.to_owned(), found });
+        }
+    }
+}
+
+impl WorkdirWalk<'_> {
     fn is_skipped(&self, path: &str) -> bool {
         // The project's own history must never be replaced by that of a run.
         path == ".git"
@@ -159,33 +160,25 @@ impl WorkdirWalk<'_> {
             || self.rules.scratch.iter().any(|scratch| scratch == path)
     }
 
-    fn visit_entry(&mut self, path: String, found: Metadata) {
+    /// Compares an entry with the code, and returns it if it is a directory to enter.
+    fn add_entry(&mut self, path: String, found: EntryMetadata) -> Option<EnteredDirectory> {
         if let Some(obstacle) = find_obstacle(&path) {
             self.changes.lost.push((path, obstacle.to_owned()));
-        } else if found.is_dir() {
-            self.visit_directory(path, found);
+        } else if found.is_dir() && (is_output(&path) || !is_cache_or_environment(self.root, &path)) {
+            self.code_found += usize::from(self.rules.code.contains(&format!("{path}/")));
+            return Some(EnteredDirectory { found, written: self.changes.written.len() });
         } else if found.is_file() || found.is_symlink() {
             self.code_found += usize::from(self.rules.code.contains(&path));
-            if !self.rules.code.has_unchanged(&path, &found) {
+            if !self.rules.code.has_unchanged(&path, found) {
                 self.changes.written.push(WrittenEntry { path, found });
             }
         }
+        None
     }
 
-    fn visit_directory(&mut self, path: String, found: Metadata) {
-        if !is_output(&path) && is_cache_or_environment(&self.root, &path) {
-            return;
-        }
-        let above = format!("{path}/");
-        self.code_found += usize::from(self.rules.code.contains(&above));
-        let before = self.changes.written.len();
-        self.visit(&above);
-
-        let is_given = KEPT_FOLDERS.contains(&path.as_str())
-            || self.rules.code.has_directory(&path)
-            || self.rules.checkpoint_dir.as_ref().is_some_and(|saved| saved.starts_with(&above));
-        if !is_given || self.changes.written.len() > before {
-            self.changes.written.push(WrittenEntry { path, found });
+    fn lose(&mut self, path: String, error: &io::Error) {
+        if !has_vanished(error) {
+            self.changes.lost.push((path, format!("it cannot be read: {error}")));
         }
     }
 }
@@ -203,8 +196,8 @@ fn find_obstacle(path: &str) -> Option<&'static str> {
 impl WrittenEntry {
     /// Returns `true` if a user with the id `user` can read the content without changing its mode.
     pub(crate) fn is_readable_by(&self, user: u32) -> bool {
-        let bit = if self.found.uid() == user { 0o400 } else { 0o004 };
-        user == 0 || !self.found.is_file() || self.found.mode() & bit != 0
+        let bit = if self.found.owner == user { 0o400 } else { 0o004 };
+        user == 0 || !self.found.is_file() || self.found.mode & bit != 0
     }
 }
 

@@ -1,19 +1,18 @@
 //! Separates a run's results from the files of its code, such as the outputs of an earlier run.
 //!
-//! Before the command starts, the inode, size and modification time of each code file are noted. A file that the command
-//! writes, copies or replaces differs in one of them.
+//! Before the command starts, the version of each code file is noted. A file that the command writes, copies or
+//! replaces has another.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{self, Metadata};
 use std::io;
-use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 
 use serde::{Deserialize, Serialize};
 
-use crate::beneath;
 use crate::scan::is_placeholder;
 use crate::tree::{FolderTree, TreeEntry, TreeKind};
+use crate::{EntryMetadata, FileVersion, beneath, has_vanished};
 
 /// The files and links of a run's code as they were before its command started, and its empty directories, whose paths
 /// end with `/`.
@@ -27,7 +26,10 @@ impl CodeFiles {
     /// When a file cannot be looked at.
     pub fn note(tree: &FolderTree, work: &Path) -> io::Result<CodeFiles> {
         let note = |entry: &TreeEntry| {
-            Ok((entry.path.clone(), stamp(&fs::symlink_metadata(work.join(&entry.path))?)))
+            Ok((
+                entry.path.clone(),
+                to_stored(FileVersion::of(&fs::symlink_metadata(work.join(&entry.path))?)),
+            ))
         };
         let files = tree.entries().iter().filter(|entry| entry.kind != TreeKind::Dir);
         let mut code = files.map(note).collect::<io::Result<_>>().map(CodeFiles)?;
@@ -67,7 +69,7 @@ impl CodeFiles {
 
     /// Records one more file that does not count as a result unless it changes.
     pub fn add(&mut self, path: &str, found: &Metadata) {
-        self.0.insert(path.to_owned(), stamp(found));
+        self.0.insert(path.to_owned(), to_stored(FileVersion::of(found)));
     }
 
     /// Forgets the files at or below `path`, which the command will not see.
@@ -81,8 +83,7 @@ impl CodeFiles {
     /// gone too. Git's own files are left out, because git repacks them at will.
     pub fn find_deleted(&self, work: &Path) -> BTreeSet<String> {
         let inspect = |path: &str| fs::symlink_metadata(work.join(path));
-        let is_absent =
-            |error: io::Error| matches!(error.kind(), io::ErrorKind::NotFound | io::ErrorKind::NotADirectory);
+        let is_absent = |error: io::Error| has_vanished(&error);
         let mut deleted = BTreeSet::new();
         for path in self.0.keys().filter(|path| !path.split('/').any(|name| name == ".git")) {
             let bare = path.trim_end_matches('/');
@@ -109,15 +110,16 @@ impl CodeFiles {
     }
 
     /// Returns `true` if the file at `path`, with the metadata `found`, came with the code and was not written to.
-    pub fn has_unchanged(&self, path: &str, found: &Metadata) -> bool {
+    pub fn has_unchanged(&self, path: &str, found: impl Into<EntryMetadata>) -> bool {
+        let found = found.into();
         // Before a run writes into a linked directory of the checkout, its layer replaces that link with one for each entry.
         let is_below_link = || path.match_indices('/').any(|(end, _)| self.0.contains_key(&path[..end]));
-        self.0.get(path) == Some(&stamp(found)) || (found.is_symlink() && is_below_link())
+        self.0.get(path) == Some(&to_stored(found.version)) || (found.is_symlink() && is_below_link())
     }
 }
 
-fn stamp(found: &Metadata) -> (u64, u64, i64, i64) {
-    (found.ino(), found.size(), found.mtime(), found.mtime_nsec())
+fn to_stored(version: FileVersion) -> (u64, u64, i64, i64) {
+    (version.inode, version.size, version.modified.0, version.modified.1)
 }
 
 /// Removes unchanged code files, and folders that have only such files, from `entries`. Returns the number of these files,

@@ -8,6 +8,7 @@
 //! - [`BlobStore`] stores blobs by their [`Digest`] in a local folder.
 //! - [`FolderTree`] describes a folder. [`scan_folder`] reads it from disk, [`materialize`] writes it to disk, and
 //!   [`MissingEntries`] resumes an interrupted download.
+//! - [`walk_folder`] lists a folder, and a [`FileVersion`] tells whether a file has changed.
 //! - [`PythonEnvironment`] finds the editable packages of an existing environment, and tells whether it has changed.
 //! - [`read_archive`] reads a tar or zip file as a tree.
 //! - [`checkpoint`] describes what a run has saved, and chooses what it resumes from.
@@ -29,6 +30,7 @@ pub mod cancellation;
 pub mod checkpoint;
 #[cfg(feature = "database")]
 mod code_files;
+mod entry_metadata;
 mod error;
 pub mod event_files;
 mod file_times;
@@ -47,6 +49,7 @@ mod scan;
 pub mod sqlite;
 pub mod tracking;
 mod tree;
+mod walk;
 
 #[cfg(feature = "database")]
 pub use archive::{ArchiveError, ArchiveStore, SeekableArchive, StoredFolder, read_archive};
@@ -65,6 +68,7 @@ pub use blobs::{
 };
 #[cfg(feature = "database")]
 pub use code_files::{CodeFiles, leave_out_code_files};
+pub use entry_metadata::{EntryMetadata, FileVersion, FoundKind};
 pub use error::{MaterializeError, StoreError};
 pub use file_times::FileTimes;
 pub use hashing::{DigestWriter, LARGE_FILE_BYTES, ReadChunks, hash_reader};
@@ -89,3 +93,6 @@ pub use scan::{InspectedFiles, SuspectFiles};
 pub use tidegate_wire::{ContentAddress, Digest, NotADigest, bulk::BlobPart};
 pub use tracking::{DATA_PROPERTY, PUBLISHES_PROPERTY};
 pub use tree::{FolderTree, MAX_TREE_BYTES, PathClash, TreeEntry, TreeError, TreeKind, TreeUnion};
+pub use walk::{
+    FolderNames, FolderVisitor, UnreadableFolder, WalkOrder, WalkedEntry, has_vanished, walk_folder,
+};

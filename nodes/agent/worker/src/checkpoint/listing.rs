@@ -4,27 +4,24 @@ use std::{
     collections::BTreeMap,
     fs::{self, Metadata},
     io,
-    os::unix::fs::MetadataExt,
     path::{Path, PathBuf},
     time::{Duration, SystemTime, UNIX_EPOCH},
 };
 
 use serde::{Deserialize, Serialize};
 use tidegate_store::{
+    EntryMetadata, FileVersion, FolderVisitor, FoundKind, UnreadableFolder, WalkOrder, WalkedEntry,
     checkpoint::{OUTPUTS, WORKING_COPY, is_reserved_name},
-    is_placeholder,
+    has_vanished, is_placeholder, open_root, walk_folder,
 };
 
 use super::ledger::CheckpointLedger;
-use crate::{
-    folder::AttemptFolder,
-    workdir::{Excess, has_vanished},
-};
+use crate::{folder::AttemptFolder, workdir::Excess};
 
 /// The stamp of each entry, by its path in a save.
 pub(super) type FileStamps = BTreeMap<String, FileStamp>;
 
-/// The metadata that distinguishes one version of a directory entry from another.
+/// The kind and the [`FileVersion`] of an entry, as the ledger stores them.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct FileStamp {
     pub(super) kind: StampKind,
@@ -60,17 +57,22 @@ impl FileStamp {
         Self::from_metadata(place, &fs::symlink_metadata(place)?)
     }
 
-    pub(super) fn from_metadata(place: &Path, found: &Metadata) -> io::Result<Self> {
-        let kind = match found.file_type() {
+    pub(super) fn from_metadata(place: &Path, found: impl Into<EntryMetadata>) -> io::Result<Self> {
+        let found = found.into();
+        let kind = match found.kind {
             _ if place.file_name().is_some_and(|name| name.to_str().is_none()) => StampKind::Unsupported,
-            kind if kind.is_dir() => StampKind::Directory,
-            kind if kind.is_file() => StampKind::File { executable: found.mode() & 0o100 != 0 },
-            kind if kind.is_symlink() => {
+            FoundKind::Folder => StampKind::Directory,
+            FoundKind::File => StampKind::File { executable: found.is_executable() },
+            FoundKind::Link => {
                 StampKind::Link { target: fs::read_link(place)?.to_string_lossy().into_owned() }
             }
-            _ => StampKind::Unsupported,
+            FoundKind::Socket | FoundKind::Pipe | FoundKind::Device => StampKind::Unsupported,
         };
-        Ok(Self { kind, inode: found.ino(), size: found.size(), modified: read_modified(found) })
+        Ok(Self::with_version(kind, found.version))
+    }
+
+    fn with_version(kind: StampKind, version: FileVersion) -> Self {
+        Self { kind, inode: version.inode, size: version.size, modified: version.modified_nanos() }
     }
 
     pub(super) fn is_file(&self) -> bool {
@@ -79,12 +81,8 @@ impl FileStamp {
 
     /// Returns `true` if `found`, the metadata of an open file, still describes the version that has this stamp.
     pub(super) fn matches(&self, found: &Metadata) -> bool {
-        (self.inode, self.size, self.modified) == (found.ino(), found.size(), read_modified(found))
+        *self == Self::with_version(self.kind.clone(), FileVersion::of(found))
     }
-}
-
-fn read_modified(found: &Metadata) -> i64 {
-    found.mtime().saturating_mul(1_000_000_000).saturating_add(found.mtime_nsec())
 }
 
 /// Returns the current time as a file time, in nanoseconds since the Unix epoch.
@@ -126,17 +124,9 @@ impl DirectoryListing {
     }
 
     fn add_directory(&mut self, directory: &Path) -> io::Result<()> {
-        self.modified = read_modified(&fs::metadata(directory)?);
-        for entry in fs::read_dir(directory)? {
-            let entry = entry?;
-            let name = entry.file_name().to_string_lossy().into_owned();
-            if is_reserved_name(&name) {
-                self.reserved.push(name);
-            } else {
-                ignore_vanished(add_entry(&entry.path(), name, &mut self.stamps))?;
-            }
-        }
-        Ok(())
+        self.modified = FileVersion::of(&fs::metadata(directory)?).modified_nanos();
+        StampCollector { directory, above: "", stamps: &mut self.stamps, reserved: Some(&mut self.reserved) }
+            .collect()
     }
 
     pub(super) fn is_same(&self, other: &Self) -> bool {
@@ -156,28 +146,62 @@ pub(super) fn list_outputs(folder: &AttemptFolder, outputs: &[String]) -> io::Re
     for name in outputs {
         let place = folder.output(name);
         if fs::symlink_metadata(&place).is_ok_and(|found| found.is_dir()) {
-            ignore_vanished(add_entries(&place, &format!("{OUTPUTS}/{name}/"), &mut stamps))?;
+            let above = &format!("{OUTPUTS}/{name}/");
+            ignore_vanished(
+                StampCollector { directory: &place, above, stamps: &mut stamps, reserved: None }.collect(),
+            )?;
         }
     }
     Ok(stamps)
 }
 
-fn add_entries(directory: &Path, above: &str, stamps: &mut FileStamps) -> io::Result<()> {
-    for entry in fs::read_dir(directory)? {
-        let entry = entry?;
-        let path = format!("{above}{}", entry.file_name().to_string_lossy());
-        ignore_vanished(add_entry(&entry.path(), path, stamps))?;
-    }
-    Ok(())
+/// Stamps all entries of `directory`, whose paths in a save begin with `above`.
+struct StampCollector<'a> {
+    directory: &'a Path,
+    above: &'a str,
+    stamps: &'a mut FileStamps,
+    /// The list for the top-level names that saves use, if those are to be skipped.
+    reserved: Option<&'a mut Vec<String>>,
 }
 
-fn add_entry(place: &Path, path: String, stamps: &mut FileStamps) -> io::Result<()> {
-    let stamp = FileStamp::of(place)?;
-    if stamp.kind == StampKind::Directory {
-        add_entries(place, &format!("{path}/"), stamps)?;
+impl StampCollector<'_> {
+    fn collect(mut self) -> io::Result<()> {
+        walk_folder(&open_root(self.directory)?, WalkOrder::DepthFirst, (), &mut self)
     }
-    stamps.insert(path, stamp);
-    Ok(())
+}
+
+impl FolderVisitor for StampCollector<'_> {
+    type Context = ();
+    type Error = io::Error;
+
+    fn visit(&mut self, entry: &WalkedEntry<'_>, _above: &()) -> io::Result<Option<()>> {
+        if let Some(reserved) = &mut self.reserved
+            && !entry.path.contains('/')
+            && is_reserved_name(&entry.path)
+        {
+            reserved.push(entry.path.clone());
+            return Ok(None);
+        }
+
+        let place = self.directory.join(entry.exact_path());
+        let stamp = match entry.inspect().and_then(|found| FileStamp::from_metadata(&place, found)) {
+            Err(error) if has_vanished(&error) => return Ok(None),
+            stamp => stamp?,
+        };
+        let is_directory = stamp.kind == StampKind::Directory;
+        self.stamps.insert(format!("{}{}", self.above, entry.path), stamp);
+        Ok(is_directory.then_some(()))
+    }
+
+    fn fail(&mut self, folder: UnreadableFolder<'_>, _context: &()) -> io::Result<()> {
+        ignore_vanished(Err(folder.error))?;
+        // The directory is gone, and with it what has been found below.
+        let gone = format!("{}{}", self.above, folder.path);
+        self.stamps.remove(&gone);
+        // In the order of paths, `0` comes right after `/`.
+        self.stamps.extract_if(format!("{gone}/")..format!("{gone}0"), |_, _| true).for_each(drop);
+        Ok(())
+    }
 }
 
 /// Ignores the error for an entry that no longer exists, because the command deletes and replaces entries while they

@@ -1,13 +1,12 @@
 //! Lists the directory of a session. An entry that cannot be stored is reported, and never fails the listing.
 
-use std::{
-    collections::{BTreeMap, VecDeque},
-    fs, io,
-    os::unix::fs::MetadataExt,
-    path::Path,
-};
+use std::{collections::BTreeMap, ffi::OsString, io, path::Path};
 
-use tidegate_store::checkpoint::{SavedEntry, is_reserved_name};
+use tidegate_store::{
+    FolderNames, FolderVisitor, UnreadableFolder, WalkOrder, WalkedEntry,
+    checkpoint::{SavedEntry, is_reserved_name},
+    has_vanished, open_root, walk_folder,
+};
 use tidegate_types::sorting::CompactSort;
 
 use super::listing::{FileStamp, FileStamps, StampKind};
@@ -52,69 +51,14 @@ pub(super) struct SessionListing {
 impl SessionListing {
     /// Lists `root` level by level, so that a huge environment or data set cannot displace the notebooks above it.
     pub(super) fn read(root: &Path) -> io::Result<Self> {
-        let mut listing = Self::default();
-        let mut waiting = VecDeque::from(listing.add_directory(root, "")?);
-        while let Some(path) = waiting.pop_front() {
-            match listing.add_directory(&root.join(&path), &format!("{path}/")) {
-                Ok(below) => waiting.extend(below),
-                Err(error) => listing.skip(path, &error),
-            }
-        }
-        Ok(listing)
-    }
-
-    /// Adds the entries of one directory, and returns the paths of those that are directories.
-    fn add_directory(&mut self, directory: &Path, above: &str) -> io::Result<Vec<String>> {
-        if above.len() > MAX_PATH_BYTES || above.matches('/').count() > MAX_DEPTH {
-            return Err(io::Error::other("it is nested too deeply"));
-        }
-        let room = MAX_ENTRIES - self.stamps.len();
-        let entries = fs::read_dir(directory)?.take(room + 1).collect::<io::Result<Vec<_>>>()?;
-        if entries.len() > room {
-            return Err(io::Error::other(format!(
-                "a session keeps at most {MAX_ENTRIES} files; put data sets into a datastore, and packages into an environment"
-            )));
-        }
-
-        let mut directories = Vec::new();
-        for entry in entries {
-            let name = entry.file_name();
-            let path = format!("{above}{}", name.to_string_lossy());
-            let stamp = match name.to_str() {
-                None => Err(io::Error::other("its name is not UTF-8")),
-                Some(name) if above.is_empty() && is_reserved_name(name) => {
-                    Err(io::Error::other("Tidegate uses this name itself, so choose another"))
-                }
-                Some(_) => self.inspect(&entry.path(), &path),
-            };
-            match stamp {
-                // A socket or a pipe has no content.
-                Ok(stamp) if stamp.kind == StampKind::Unsupported => {}
-                Ok(stamp) => {
-                    if stamp.kind == StampKind::Directory {
-                        directories.push(path.clone());
-                    }
-                    self.stamps.insert(path, stamp);
-                }
-                Err(error) => self.skip(path, &error),
-            }
-        }
-        directories.sort_unstable();
-        Ok(directories)
-    }
-
-    /// Returns the stamp of the entry at `place`, and records its mode.
-    fn inspect(&mut self, place: &Path, path: &str) -> io::Result<FileStamp> {
-        let found = fs::symlink_metadata(place)?;
-        if found.is_file() || found.is_dir() {
-            self.modes.0.insert(path.to_owned(), (found.mode() & 0o777) as u16);
-        }
-        FileStamp::from_metadata(place, &found)
+        let mut walk = SessionWalk { root, listing: Self::default() };
+        walk_folder(&open_root(root)?, WalkOrder::ByLevel, (), &mut walk)?;
+        Ok(walk.listing)
     }
 
     /// Records why `path` is skipped, unless it has just been deleted or replaced.
     pub(super) fn skip(&mut self, path: String, error: &io::Error) {
-        if !matches!(error.kind(), io::ErrorKind::NotFound | io::ErrorKind::NotADirectory) {
+        if !has_vanished(error) {
             self.skipped.insert(path, error.to_string());
         }
     }
@@ -158,8 +102,73 @@ impl SessionListing {
     }
 }
 
+struct SessionWalk<'a> {
+    root: &'a Path,
+    listing: SessionListing,
+}
+
+impl SessionWalk<'_> {
+    /// Returns the stamp of `entry`, and records its mode.
+    fn inspect(&mut self, entry: &WalkedEntry<'_>) -> io::Result<FileStamp> {
+        let name = entry.name.to_str().ok_or_else(|| io::Error::other("its name is not UTF-8"))?;
+        if entry.path == name && is_reserved_name(name) {
+            return Err(io::Error::other("Tidegate uses this name itself, so choose another"));
+        }
+
+        let found = entry.inspect()?;
+        if found.is_file() || found.is_dir() {
+            self.listing.modes.0.insert(entry.path.clone(), (found.mode & 0o777) as u16);
+        }
+        FileStamp::from_metadata(&self.root.join(&entry.path), found)
+    }
+}
+
+impl FolderVisitor for SessionWalk<'_> {
+    type Context = ();
+    type Error = io::Error;
+
+    fn select(&mut self, path: &str, names: FolderNames<'_>) -> io::Result<Vec<OsString>> {
+        if path.len() >= MAX_PATH_BYTES || path.matches('/').count() >= MAX_DEPTH {
+            return Err(io::Error::other("it is nested too deeply"));
+        }
+        let room = MAX_ENTRIES - self.listing.stamps.len();
+        let mut names = names.take(room + 1).collect::<io::Result<Vec<_>>>()?;
+        if names.len() > room {
+            return Err(io::Error::other(format!(
+                "a session keeps at most {MAX_ENTRIES} files; put data sets into a datastore, and packages into an environment"
+            )));
+        }
+        names.sort_unstable();
+        Ok(names)
+    }
+
+    fn visit(&mut self, entry: &WalkedEntry<'_>, _above: &()) -> io::Result<Option<()>> {
+        match self.inspect(entry) {
+            // A socket or a pipe has no content.
+            Ok(stamp) if stamp.kind == StampKind::Unsupported => {}
+            Ok(stamp) => {
+                let is_directory = stamp.kind == StampKind::Directory;
+                self.listing.stamps.insert(entry.path.clone(), stamp);
+                return Ok(is_directory.then_some(()));
+            }
+            Err(error) => self.listing.skip(entry.path.clone(), &error),
+        }
+        Ok(None)
+    }
+
+    fn fail(&mut self, folder: UnreadableFolder<'_>, _context: &()) -> io::Result<()> {
+        if folder.path.is_empty() {
+            return Err(folder.error);
+        }
+        self.listing.skip(folder.path.to_owned(), &folder.error);
+        Ok(())
+    }
+}
+
 #[cfg(test)]
 mod tests {
+    use std::fs;
+
     use super::*;
 
     #[test]

@@ -2,13 +2,10 @@
 
 use std::{fs, io, os::unix::fs::MetadataExt};
 
-use tidegate_store::checkpoint::WORKING_COPY;
+use tidegate_store::{checkpoint::WORKING_COPY, has_vanished};
 
 use super::listing::{DirectoryListing, FileStamp, StampKind};
-use crate::{
-    folder::AttemptFolder,
-    workdir::{WorkdirRules, has_vanished},
-};
+use crate::{folder::AttemptFolder, workdir::WorkdirRules};
 
 #[derive(Debug, Clone)]
 pub(super) struct WorkingCopy {
@@ -50,7 +47,7 @@ impl WorkingCopy {
 
         for entry in &changes.written {
             // A file that cannot be read must not keep the others from being stored.
-            let stamp = match FileStamp::from_metadata(&work.join(&entry.path), &entry.found) {
+            let stamp = match FileStamp::from_metadata(&work.join(&entry.path), entry.found) {
                 Err(error) if has_vanished(&error) => continue,
                 Ok(_) if !entry.is_readable_by(user) => FileStamp::without_file(StampKind::Omitted),
                 stamp => stamp?,

@@ -4,23 +4,22 @@ use std::{collections::BTreeMap, fs, io, os::unix::fs::MetadataExt, path::Path};
 
 use serde::{Deserialize, Serialize};
 use tidegate_remote::RemoteListing;
+use tidegate_store::FileVersion;
 
 use super::files;
 
-/// The metadata of a file just after its download. The change time is of no use, since each new link sets it.
+/// The metadata of a file just after its download.
 #[derive(Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 struct DownloadStamp {
-    inode: u64,
-    size: u64,
-    modified: (i64, i64),
+    #[serde(flatten)]
+    version: FileVersion,
     mode: u32,
 }
 
 impl DownloadStamp {
     fn of(path: &Path) -> io::Result<Self> {
         let found = path.symlink_metadata()?;
-        let modified = (found.mtime(), found.mtime_nsec());
-        Ok(Self { inode: found.ino(), size: found.len(), modified, mode: found.mode() })
+        Ok(Self { version: FileVersion::of(&found), mode: found.mode() })
     }
 }
 
@@ -82,9 +81,8 @@ impl DownloadStamps {
     /// runs has written to.
     pub(super) fn find_written_files(&self, view: &Path) -> Vec<String> {
         let is_written = |(path, before): &(&String, &DownloadStamp)| {
-            DownloadStamp::of(&view.join(path)).is_ok_and(|now| {
-                now.inode == before.inode && (now.size != before.size || now.modified != before.modified)
-            })
+            DownloadStamp::of(&view.join(path))
+                .is_ok_and(|now| now.version.inode == before.version.inode && now.version != before.version)
         };
         self.0.iter().filter(is_written).map(|(path, _)| path.clone()).collect()
     }
@@ -95,6 +93,13 @@ mod tests {
     use tidegate_remote::ListedFile;
 
     use super::*;
+
+    #[test]
+    fn stored_stamps_keep_their_form() {
+        let stored = r#"{"a":{"inode":18446744073709551615,"size":2,"modified":[-3,4],"mode":33060}}"#;
+        let stamps: DownloadStamps = serde_json::from_str(stored).unwrap();
+        assert_eq!(serde_json::to_string(&stamps).unwrap(), stored);
+    }
 
     #[test]
     fn write_through_a_link_is_detected_but_replacing_the_link_is_not() {

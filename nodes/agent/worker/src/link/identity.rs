@@ -1,11 +1,8 @@
 //! The files with the certificates of the node and of the cluster's CA, which are replaced while the agent runs.
 
-use std::{
-    fs, io,
-    os::unix::fs::MetadataExt,
-    path::{Path, PathBuf},
-};
+use std::{fs, path::PathBuf};
 
+use tidegate_store::FileVersion;
 use tidegate_transport::{
     endpoint::Endpoint,
     error::TlsError,
@@ -21,21 +18,6 @@ pub(crate) struct CertificateFiles {
     versions: [Option<FileVersion>; 2],
 }
 
-/// The inode and modification time that identify a version of a certificate file. Each new certificate is a new file
-/// that is renamed into place, so it has another inode.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-struct FileVersion {
-    inode: u64,
-    modified: (i64, i64),
-}
-
-impl FileVersion {
-    fn of(path: &Path) -> io::Result<Self> {
-        let file = fs::metadata(path)?;
-        Ok(Self { inode: file.ino(), modified: (file.mtime(), file.mtime_nsec()) })
-    }
-}
-
 impl CertificateFiles {
     /// Records the current versions of both files. Call this before the certificates are first read.
     pub(crate) fn new(identity: PathBuf, authority: PathBuf) -> Self {
@@ -45,7 +27,8 @@ impl CertificateFiles {
     }
 
     fn now(&self) -> [Option<FileVersion>; 2] {
-        [&self.identity, &self.authority].map(|path| FileVersion::of(path).ok())
+        [&self.identity, &self.authority]
+            .map(|path| fs::metadata(path).ok().map(|found| FileVersion::of(&found)))
     }
 
     /// Reloads the certificates into `endpoint` if their files have changed. They apply to new connections, and open

@@ -1,12 +1,15 @@
 //! Detects that files grow among a run's outputs and logs.
 
-use std::{fs, os::unix::fs::MetadataExt, time::Instant};
+use std::{convert::Infallible, ffi::OsString, fs, io, time::Instant};
 
 use serde::{Deserialize, Serialize};
+use tidegate_store::{
+    FolderNames, FolderVisitor, UnreadableFolder, WalkOrder, WalkedEntry, open_root, walk_folder,
+};
 
 use crate::folder::{AttemptFolder, KEPT_FOLDERS};
 
-/// The maximum number of entries that are scanned, those nearest the top first.
+/// The maximum number of entries that are scanned in each of the directories, those nearest the top first.
 const MAX_ENTRIES: usize = 10_000;
 /// The scan time, in milliseconds, for each multiple of which one later reading goes without a scan.
 const MILLIS_PER_SKIP: u128 = 20;
@@ -39,23 +42,42 @@ fn compute_fingerprint(folder: &AttemptFolder) -> u64 {
     directories.push(folder.files().join("named"));
     // Skip symlinks, which may point to a hung mount.
     directories.retain(|directory| fs::symlink_metadata(directory).is_ok_and(|found| found.is_dir()));
-    let mut fingerprint = 0_u64;
-    let mut entries_left = MAX_ENTRIES;
-    let mut next = 0;
-    while let Some(directory) = directories.get(next).filter(|_| entries_left > 0).cloned() {
-        next += 1;
-        // Ignore errors, because the command may delete entries during the scan.
-        for entry in fs::read_dir(directory).into_iter().flatten().flatten().take(entries_left) {
-            entries_left -= 1;
-            match entry.metadata() {
-                Ok(found) if found.is_dir() => directories.push(entry.path()),
-                Ok(found) => {
-                    let modified = found.mtime().wrapping_mul(1_000_000_000).wrapping_add(found.mtime_nsec());
-                    fingerprint = fingerprint.wrapping_add(found.len()).wrapping_add_signed(modified);
-                }
-                Err(_) => {}
-            }
-        }
+    let mut sum = FileFingerprint::default();
+    for root in directories.iter().filter_map(|directory| open_root(directory).ok()) {
+        sum.entries_left = MAX_ENTRIES;
+        let Ok(()) = walk_folder(&root, WalkOrder::ByLevel, (), &mut sum);
     }
-    fingerprint
+    sum.value
+}
+
+#[derive(Default)]
+struct FileFingerprint {
+    value: u64,
+    entries_left: usize,
+}
+
+/// Errors are ignored, because the command may delete entries during the scan.
+impl FolderVisitor for FileFingerprint {
+    type Context = ();
+    type Error = Infallible;
+
+    fn select(&mut self, _path: &str, names: FolderNames<'_>) -> io::Result<Vec<OsString>> {
+        let names: Vec<OsString> = names.flatten().take(self.entries_left).collect();
+        self.entries_left -= names.len();
+        Ok(names)
+    }
+
+    fn visit(&mut self, entry: &WalkedEntry<'_>, _above: &()) -> Result<Option<()>, Infallible> {
+        let Ok(found) = entry.inspect() else { return Ok(None) };
+        if found.is_dir() {
+            return Ok((self.entries_left > 0).then_some(()));
+        }
+        self.value =
+            self.value.wrapping_add(found.version.size).wrapping_add_signed(found.version.modified_nanos());
+        Ok(None)
+    }
+
+    fn fail(&mut self, _folder: UnreadableFolder<'_>, _context: &()) -> Result<(), Infallible> {
+        Ok(())
+    }
 }

@@ -38,7 +38,7 @@ pub(super) fn take(written: &mut Vec<WrittenEntry>, keep_bytes: u64) -> Option<E
     let mut groups: BTreeMap<&str, Amount> = BTreeMap::new();
     for entry in written.iter().filter(|entry| !is_output(&entry.path)) {
         let amount = groups.entry(find_group(entry)).or_default();
-        amount.bytes += if entry.found.is_file() { entry.found.len() } else { 0 };
+        amount.bytes += if entry.found.is_file() { entry.found.version.size } else { 0 };
         amount.entries += 1;
     }
     let needed: u64 = groups.values().map(|amount| amount.bytes).sum();

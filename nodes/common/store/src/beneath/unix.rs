@@ -9,12 +9,13 @@ use std::os::unix::ffi::OsStrExt;
 use std::path::Path;
 
 use rustix::fs::{
-    AtFlags, CWD, Dir, FileType, Mode, OFlags, RenameFlags, Timespec, Timestamps, UTIME_OMIT, mkdirat,
-    openat, readlinkat, renameat, renameat_with, statat, symlinkat, unlinkat, utimensat,
+    AtFlags, CWD, Dir, FileType, Mode, OFlags, RawMode, RenameFlags, Timespec, Timestamps, UTIME_OMIT,
+    mkdirat, openat, readlinkat, renameat, renameat_with, statat, symlinkat, unlinkat, utimensat,
 };
 use rustix::io::Errno;
 
-use super::{FoundEntry, split};
+use super::split;
+use crate::{EntryMetadata, FileVersion, FoundKind};
 
 const NANOS: i64 = 1_000_000_000;
 const FOLDER: OFlags = OFlags::RDONLY.union(OFlags::DIRECTORY).union(OFlags::CLOEXEC);
@@ -27,8 +28,8 @@ pub fn open_root(path: &Path) -> io::Result<OwnedFd> {
     Ok(openat(CWD, path, FOLDER, Mode::empty())?)
 }
 
-pub(crate) fn open_folder(parent: impl AsFd, name: &str) -> io::Result<OwnedFd> {
-    Ok(openat(parent, name, FOLDER | OFlags::NOFOLLOW, Mode::empty())?)
+pub(crate) fn open_folder(parent: impl AsFd, name: impl AsRef<OsStr>) -> io::Result<OwnedFd> {
+    Ok(openat(parent, name.as_ref(), FOLDER | OFlags::NOFOLLOW, Mode::empty())?)
 }
 
 /// Opens the folder at the relative `path`; the empty path is `root` itself.
@@ -66,31 +67,37 @@ fn open_regular(parent: impl AsFd, name: &Path) -> io::Result<File> {
     Ok(file)
 }
 
-pub(crate) fn list_names(folder: &OpenFolder) -> io::Result<Vec<OsString>> {
-    let mut names = Vec::new();
-    for entry in Dir::read_from(folder)? {
-        let entry = entry?;
-        let name = entry.file_name().to_bytes();
-        if !matches!(name, b"." | b"..") {
-            names.push(OsStr::from_bytes(name).to_owned());
-        }
-    }
-    Ok(names)
+pub(crate) fn list_names(folder: &OpenFolder) -> io::Result<impl Iterator<Item = io::Result<OsString>>> {
+    let names = Dir::read_from(folder)?.map(|entry| -> io::Result<OsString> {
+        Ok(OsStr::from_bytes(entry?.file_name().to_bytes()).to_owned())
+    });
+    Ok(names.filter(|name| !name.as_ref().is_ok_and(|name| name == "." || name == "..")))
 }
 
-pub(crate) fn inspect(folder: &OpenFolder, path: &OsStr) -> io::Result<FoundEntry> {
+#[allow(clippy::unnecessary_cast, reason = "the types of these fields differ between systems")]
+pub(crate) fn inspect(folder: &OpenFolder, path: &OsStr) -> io::Result<EntryMetadata> {
     let stat = statat(folder, path, AtFlags::SYMLINK_NOFOLLOW)?;
-    Ok(match FileType::from_raw_mode(stat.st_mode) {
-        FileType::Directory => FoundEntry::Folder,
-        FileType::RegularFile => FoundEntry::File {
+    Ok(EntryMetadata {
+        kind: read_kind(stat.st_mode),
+        version: FileVersion {
+            inode: stat.st_ino as u64,
             size: u64::try_from(stat.st_size).unwrap_or(0),
-            executable: stat.st_mode & 0o100 != 0,
+            modified: (stat.st_mtime as i64, stat.st_mtime_nsec as i64),
         },
-        FileType::Symlink => FoundEntry::Link,
-        FileType::Socket => FoundEntry::Unsupported("a socket cannot be kept"),
-        FileType::Fifo => FoundEntry::Unsupported("a named pipe cannot be kept"),
-        _ => FoundEntry::Unsupported("a device cannot be kept"),
+        mode: stat.st_mode as u32 & 0o7777,
+        owner: stat.st_uid,
     })
+}
+
+pub(crate) fn read_kind(mode: RawMode) -> FoundKind {
+    match FileType::from_raw_mode(mode) {
+        FileType::Directory => FoundKind::Folder,
+        FileType::RegularFile => FoundKind::File,
+        FileType::Symlink => FoundKind::Link,
+        FileType::Socket => FoundKind::Socket,
+        FileType::Fifo => FoundKind::Pipe,
+        _ => FoundKind::Device,
+    }
 }
 
 /// Returns the target of a link, or `None` if that is not UTF-8.

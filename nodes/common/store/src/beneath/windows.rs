@@ -10,7 +10,8 @@ use std::time::{Duration, UNIX_EPOCH};
 
 use tidegate_os::atomic_file;
 
-use super::{FoundEntry, split};
+use super::split;
+use crate::{EntryMetadata, FileVersion, FoundKind};
 
 const ERROR_CANT_RESOLVE_FILENAME: i32 = 1921;
 const FILE_WRITE_ATTRIBUTES: u32 = 0x100;
@@ -28,8 +29,8 @@ pub fn open_root(path: &Path) -> io::Result<OpenFolder> {
     expect_folder(fs::metadata(path)?, std::path::absolute(path)?)
 }
 
-pub(crate) fn open_folder(parent: &OpenFolder, name: &str) -> io::Result<OpenFolder> {
-    let path = parent.0.join(name);
+pub(crate) fn open_folder(parent: &OpenFolder, name: impl AsRef<OsStr>) -> io::Result<OpenFolder> {
+    let path = parent.0.join(name.as_ref());
     expect_folder(fs::symlink_metadata(&path)?, path)
 }
 
@@ -57,20 +58,21 @@ pub(crate) fn open_file(path: &Path) -> io::Result<File> {
     File::open(path)
 }
 
-pub(crate) fn list_names(folder: &OpenFolder) -> io::Result<Vec<OsString>> {
-    fs::read_dir(&folder.0)?.map(|entry| Ok(entry?.file_name())).collect()
+pub(crate) fn list_names(folder: &OpenFolder) -> io::Result<impl Iterator<Item = io::Result<OsString>>> {
+    Ok(fs::read_dir(&folder.0)?.map(|entry| entry.map(|entry| entry.file_name())))
 }
 
-pub(crate) fn inspect(folder: &OpenFolder, path: &OsStr) -> io::Result<FoundEntry> {
-    let path = folder.0.join(path);
-    let found = fs::symlink_metadata(&path)?;
-    Ok(if found.is_symlink() {
-        FoundEntry::Link
+pub(crate) fn inspect(folder: &OpenFolder, path: &OsStr) -> io::Result<EntryMetadata> {
+    let found = fs::symlink_metadata(folder.0.join(path))?;
+    let kind = if found.is_symlink() {
+        FoundKind::Link
     } else if found.is_dir() {
-        FoundEntry::Folder
+        FoundKind::Folder
     } else {
-        FoundEntry::File { size: found.len(), executable: false }
-    })
+        FoundKind::File
+    };
+    let version = FileVersion { inode: 0, size: found.len(), modified: (0, 0) };
+    Ok(EntryMetadata { kind, version, mode: 0, owner: 0 })
 }
 
 /// Returns the target of a link or junction as Linux spells it, or `None` if it is not Unicode.

@@ -16,7 +16,7 @@ use super::incoming::{STEP_BYTES, TemporaryName, remove_leftover};
 use super::parts::PART;
 use super::writer::TOUCH_AFTER;
 use super::{BlobInfo, CHUNK, StoreError};
-use crate::Digest;
+use crate::{Digest, FileVersion};
 
 pub(super) const BLOBS: &str = "blobs";
 pub(super) const INCOMING: &str = "incoming";
@@ -38,7 +38,7 @@ pub(super) struct BlobFiles {
     /// For each blob, the time at which a client last learned that it is already stored, and so did not send it.
     wanted: Mutex<HashMap<Digest, Instant>>,
     /// The version of each file that this process has hashed, and the time at which it did. Only a cache records this.
-    checked: Mutex<HashMap<Digest, (BlobVersion, Instant)>>,
+    checked: Mutex<HashMap<Digest, (FileVersion, Instant)>>,
     /// A reference count of the backups that are being sent, each of which holds a clone.
     pub(super) backups: Arc<()>,
     pub(super) blobs: AtomicU64,
@@ -47,20 +47,6 @@ pub(super) struct BlobFiles {
 
 /// How long a blob is protected after a client has found it in the store, so that the client has time to refer to it.
 const WANTED_FOR: Duration = Duration::from_secs(3600);
-
-/// The metadata of a blob's file that changes when the file is replaced or written to.
-#[derive(Debug, PartialEq, Eq)]
-struct BlobVersion {
-    inode: u64,
-    len: u64,
-    modified: Option<SystemTime>,
-}
-
-impl BlobVersion {
-    fn of(found: &fs::Metadata) -> Self {
-        Self { inode: found.ino(), len: found.len(), modified: found.modified().ok() }
-    }
-}
 
 impl BlobFiles {
     /// Opens `store/blobs` and removes unfinished files of a crash from `store/incoming`, except for parts.
@@ -157,13 +143,13 @@ impl BlobFiles {
 
     pub(super) fn note_checked(&self, digest: Digest, found: &fs::Metadata) {
         if !self.durable {
-            locked(&self.checked).insert(digest, (BlobVersion::of(found), Instant::now()));
+            locked(&self.checked).insert(digest, (FileVersion::of(found), Instant::now()));
         }
     }
 
     /// Returns how long ago a cached blob was hashed, or `None` if it was not, or if its file has changed since.
     pub(super) fn time_since_check(&self, digest: &Digest) -> Option<Duration> {
-        let now = BlobVersion::of(&fs::metadata(self.place(digest)).ok()?);
+        let now = FileVersion::of(&fs::metadata(self.place(digest)).ok()?);
         locked(&self.checked).get(digest).filter(|(then, _)| *then == now).map(|(_, when)| when.elapsed())
     }
 

@@ -7,8 +7,9 @@ use super::default_ignores::{RESULTS, default_ignore};
 use super::error::LargestFiles;
 use super::ignore_file::{IgnoreFile, IgnoreVerdict, IgnoredPath};
 use super::{ScanError, UnsupportedFiles};
-use crate::beneath::{FoundEntry, OpenFolder, inspect, list_names, open_folder, read_link};
+use crate::beneath::{OpenFolder, read_link, split};
 use crate::tree::{MAX_ENTRIES, TreeEntry, TreeError, TreeKind, check_path};
+use crate::{FolderVisitor, FoundKind, UnreadableFolder, WalkOrder, WalkedEntry, walk_folder};
 use tidegate_os::permissions::looks_executable;
 use tidegate_types::sorting::CompactSort;
 
@@ -56,52 +57,91 @@ pub(super) fn walk(
 ) -> Result<FolderContents, ScanError> {
     let real = folder.canonicalize().map_err(|error| ScanError::io("resolve", folder, "", error))?;
     let mut walk = Walk { folder, real, at, ignored, unsupported, found: FolderContents::default() };
-    walk.visit_folder(root, "", verdict)?;
+    walk_folder(root, WalkOrder::DepthFirst, walk.enter(verdict), &mut walk)?;
     Ok(walk.found)
 }
 
-impl Walk<'_> {
-    fn visit_folder(
+/// A folder that is being listed, with the counts of what had been found before it.
+struct EnteredFolder {
+    verdict: IgnoreVerdict,
+    kept: usize,
+    ignored: usize,
+}
+
+impl FolderVisitor for Walk<'_> {
+    type Context = EnteredFolder;
+    type Error = ScanError;
+
+    fn visit(
         &mut self,
-        folder: &OpenFolder,
-        prefix: &str,
-        above: IgnoreVerdict,
-    ) -> Result<(), ScanError> {
-        let names = list_names(folder).map_err(|error| ScanError::io("list", self.folder, prefix, error))?;
-        names.iter().try_for_each(|name| self.visit_entry(folder, prefix, name, above))
+        entry: &WalkedEntry<'_>,
+        above: &EnteredFolder,
+    ) -> Result<Option<EnteredFolder>, ScanError> {
+        let path = entry.path.clone();
+        let found = entry.inspect().map_err(|error| ScanError::io("look at", self.folder, &path, error))?;
+        let verdict =
+            self.judge(entry.parent, &entry.name.to_string_lossy(), &path, found.is_dir(), above.verdict);
+        if verdict.left_out && (verdict.wholly || !found.is_dir()) {
+            return Ok(None);
+        }
+        let Some(name) = entry.name.to_str() else {
+            return self.bad_name(split(&path).0, entry.name).map(|()| None);
+        };
+
+        self.check(&path)?;
+        match found.kind {
+            FoundKind::Folder => return Ok(Some(self.enter(verdict))),
+            FoundKind::File => {
+                // This opens the file, which makes OneDrive download it, so it must come after the ignore rules.
+                let executable =
+                    found.is_executable() || cfg!(windows) && looks_executable(&self.folder.join(&path));
+                self.found.files.push(FoundFile {
+                    path,
+                    size: found.version.size,
+                    executable,
+                    followed: false,
+                });
+            }
+            FoundKind::Link => self.link(entry.parent, name, path)?,
+            FoundKind::Socket => self.handle_unsupported(path, "a socket cannot be kept")?,
+            FoundKind::Pipe => self.handle_unsupported(path, "a named pipe cannot be kept")?,
+            FoundKind::Device => self.handle_unsupported(path, "a device cannot be kept")?,
+        }
+        Ok(None)
     }
 
-    fn visit_entry(
-        &mut self,
-        folder: &OpenFolder,
-        prefix: &str,
-        raw_name: &OsStr,
-        above: IgnoreVerdict,
-    ) -> Result<(), ScanError> {
-        let name = raw_name.to_string_lossy();
-        let path = if prefix.is_empty() { name.clone().into_owned() } else { format!("{prefix}/{name}") };
-        let kind =
-            inspect(folder, raw_name).map_err(|error| ScanError::io("look at", self.folder, &path, error))?;
-        let is_folder = matches!(kind, FoundEntry::Folder);
-        let verdict = self.judge(folder, &name, &path, is_folder, above);
-        if verdict.left_out && (verdict.wholly || !is_folder) {
+    fn fail(&mut self, folder: UnreadableFolder<'_>, entered: &EnteredFolder) -> Result<(), ScanError> {
+        if entered.verdict.left_out && !folder.is_open {
             return Ok(());
         }
-        let Some(name) = raw_name.to_str() else {
-            return self.bad_name(prefix, raw_name);
-        };
-        self.check(&path)?;
-        match kind {
-            FoundEntry::Folder => self.visit_subfolder(folder, name, path, verdict),
-            FoundEntry::File { size, executable } => {
-                // This opens the file, which makes OneDrive download it, so it must come after the ignore rules.
-                let executable = executable || cfg!(windows) && looks_executable(&self.folder.join(&path));
-                self.found.files.push(FoundFile { path, size, executable, followed: false });
-                Ok(())
-            }
-            FoundEntry::Link => self.link(folder, name, path),
-            FoundEntry::Unsupported(reason) => self.handle_unsupported(path, reason),
+        let doing = if folder.is_open { "list" } else { "open the directory" };
+        Err(ScanError::io(doing, self.folder, folder.path, folder.error))
+    }
+
+    /// Adds a subfolder. An ignored one is kept if a rule includes something in it again.
+    fn leave(&mut self, path: &str, entered: EnteredFolder) {
+        if path.is_empty() {
+            return;
         }
+        if entered.verdict.left_out {
+            if self.count_kept() == entered.kept {
+                // Everything in the directory is ignored, so record only the directory itself.
+                self.found.ignored.truncate(entered.ignored);
+                return;
+            }
+            self.found.ignored.remove(entered.ignored - 1);
+        }
+        self.found.others.push(TreeEntry { path: path.to_owned(), kind: TreeKind::Dir });
+    }
+}
+
+impl Walk<'_> {
+    fn enter(&self, verdict: IgnoreVerdict) -> EnteredFolder {
+        EnteredFolder { verdict, kept: self.count_kept(), ignored: self.found.ignored.len() }
+    }
+
+    fn count_kept(&self) -> usize {
+        self.found.files.len() + self.found.others.len()
     }
 
     /// Applies the ignore rules to an entry, and records it if it is left out.
@@ -131,40 +171,10 @@ impl Walk<'_> {
         verdict
     }
 
-    /// Lists a subfolder. An ignored folder is kept if a rule includes something in it again.
-    fn visit_subfolder(
-        &mut self,
-        parent: &OpenFolder,
-        name: &str,
-        path: String,
-        verdict: IgnoreVerdict,
-    ) -> Result<(), ScanError> {
-        let opened = open_folder(parent, name);
-        if verdict.left_out && opened.is_err() {
-            return Ok(());
-        }
-        let opened =
-            opened.map_err(|error| ScanError::io("open the directory", self.folder, &path, error))?;
-        let count = |found: &FolderContents| found.files.len() + found.others.len();
-        let before = count(&self.found);
-        let ignored = self.found.ignored.len();
-        self.visit_folder(&opened, &path, verdict)?;
-        if verdict.left_out {
-            if count(&self.found) == before {
-                // Everything in the directory is ignored, so record only the directory itself.
-                self.found.ignored.truncate(ignored);
-                return Ok(());
-            }
-            self.found.ignored.remove(ignored - 1);
-        }
-        self.found.others.push(TreeEntry { path, kind: TreeKind::Dir });
-        Ok(())
-    }
-
     /// Checks the limits of a tree while walking, so that a huge folder is refused early.
     fn check(&self, path: &str) -> Result<(), ScanError> {
         let refuse = |source| Err(ScanError::Tree { folder: self.folder.to_owned(), source });
-        let count = self.found.files.len() + self.found.others.len();
+        let count = self.count_kept();
         if count >= MAX_ENTRIES {
             return refuse(TreeError::TooMany(count + 1));
         }

@@ -4,11 +4,14 @@ use super::local_files::SubmittedFiles;
 use super::outputs::{DownloadOutput, OutputFiles};
 use anyhow::Context as _;
 use std::collections::HashSet;
-use std::fs;
 use std::path::{Path, PathBuf};
+use std::{fs, io};
 use tidegate_console::run_files::brought_home::BroughtHome;
 use tidegate_console::run_files::rivals::{ProjectFiles, list_directory};
-use tidegate_store::{DOWNLOAD_MARKER, LocalPaths, is_backup_name, is_placeholder};
+use tidegate_store::{
+    DOWNLOAD_MARKER, FolderVisitor, LocalPaths, UnreadableFolder, WalkOrder, WalkedEntry, is_backup_name,
+    is_placeholder, open_root, walk_folder,
+};
 
 /// The local paths at which a download has files or directories.
 pub(super) struct DeliveredPaths(HashSet<PathBuf>);
@@ -67,8 +70,7 @@ impl Leftovers {
         for (output, files) in found.iter().zip(trees) {
             let place = &output.place;
             if output.is_checkpoint && place.is_dir() {
-                let mut paths = Vec::new();
-                collect(place, Path::new(""), delivered, &mut paths)
+                let paths = LeftoverSearch::run(place, delivered)
                     .with_context(|| format!("cannot list {}; nothing was replaced", place.display()))?;
                 all.push(Leftovers {
                     backup: choose_backup(place, delivered)?,
@@ -121,28 +123,40 @@ impl Leftovers {
     }
 }
 
-fn collect(
-    top: &Path,
-    inner: &Path,
-    delivered: &DeliveredPaths,
-    paths: &mut Vec<PathBuf>,
-) -> std::io::Result<()> {
-    for entry in fs::read_dir(top.join(inner))? {
-        let entry = entry?;
-        let name = entry.file_name().to_string_lossy().into_owned();
-        let path = inner.join(entry.file_name());
-        if delivered.contains(&top.join(&path)) {
-            if entry.file_type()?.is_dir() {
-                collect(top, &path, delivered, paths)?;
-            }
-        } else if !is_backup_name(&name)
-            && !is_placeholder(&name)
-            && ![DOWNLOAD_MARKER, ".git"].contains(&name.as_str())
-        {
-            paths.push(path);
-        }
+/// Finds the paths in `top` that a download does not deliver.
+struct LeftoverSearch<'a> {
+    top: &'a Path,
+    delivered: &'a DeliveredPaths,
+    paths: Vec<PathBuf>,
+}
+
+impl LeftoverSearch<'_> {
+    fn run(top: &Path, delivered: &DeliveredPaths) -> io::Result<Vec<PathBuf>> {
+        let mut search = LeftoverSearch { top, delivered, paths: Vec::new() };
+        walk_folder(&open_root(top)?, WalkOrder::DepthFirst, (), &mut search)?;
+        Ok(search.paths)
     }
-    Ok(())
+}
+
+impl FolderVisitor for LeftoverSearch<'_> {
+    type Context = ();
+    type Error = io::Error;
+
+    fn visit(&mut self, entry: &WalkedEntry<'_>, _above: &()) -> io::Result<Option<()>> {
+        let path = entry.exact_path();
+        if self.delivered.contains(&self.top.join(&path)) {
+            return Ok(entry.inspect()?.is_dir().then_some(()));
+        }
+        let name = entry.name.to_string_lossy();
+        if !is_backup_name(&name) && !is_placeholder(&name) && ![DOWNLOAD_MARKER, ".git"].contains(&&*name) {
+            self.paths.push(path);
+        }
+        Ok(None)
+    }
+
+    fn fail(&mut self, folder: UnreadableFolder<'_>, _context: &()) -> io::Result<()> {
+        Err(folder.error)
+    }
 }
 
 fn choose_backup(directory: &Path, delivered: &DeliveredPaths) -> anyhow::Result<PathBuf> {
