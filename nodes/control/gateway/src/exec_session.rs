@@ -4,8 +4,9 @@ use crate::app::App;
 use crate::caller::Caller;
 use crate::guard::{Permit, RECHECK_INTERVAL};
 use crate::problem::ApiError;
-use crate::websocket::{ClientMessage, SocketReader, SocketSender};
+use crate::websocket::SocketSender;
 use actix_web::web;
+use actix_ws::{AggregatedMessage, AggregatedMessageStream};
 use std::cell::Cell;
 use std::time::Duration;
 use tidegate_api::{ExecEvent, ExecRequest, ExecStart, STDERR_BYTE, STDOUT_BYTE};
@@ -38,7 +39,7 @@ pub(crate) struct AttemptEntry {
 pub(crate) async fn serve(
     app: web::Data<App>,
     entry: AttemptEntry,
-    mut client: SocketReader,
+    mut client: AggregatedMessageStream,
     to_client: SocketSender,
 ) {
     let was_started = Cell::new(false);
@@ -102,19 +103,23 @@ enum NotStarted {
 }
 
 /// Waits for the client's first message, which must be `start`, and starts the command on the node.
-async fn start(app: &App, entry: &AttemptEntry, client: &mut SocketReader) -> Result<BulkStream, NotStarted> {
+async fn start(
+    app: &App,
+    entry: &AttemptEntry,
+    client: &mut AggregatedMessageStream,
+) -> Result<BulkStream, NotStarted> {
     let first = async {
         loop {
-            match client.next().await {
-                Some(ClientMessage::Ping(_) | ClientMessage::Pong) => {}
+            match client.recv().await {
+                Some(Ok(AggregatedMessage::Ping(_) | AggregatedMessage::Pong(_))) => {}
                 other => return other,
             }
         }
     };
-    let Ok(Some(ClientMessage::Text(text))) = timeout(MAX_SILENCE, first).await else {
+    let Ok(Some(Ok(AggregatedMessage::Text(text)))) = timeout(MAX_SILENCE, first).await else {
         return Err(NotStarted::NoText);
     };
-    match serde_json::from_slice(&text) {
+    match serde_json::from_str(&text) {
         Ok(ExecRequest::Start(start)) => {
             let enter = Act::EnterRun {
                 workspace: entry.workspace.clone(),
@@ -161,26 +166,27 @@ fn size(size: tidegate_api::TerminalSize) -> TerminalSize {
 /// Forwards the client's messages to the node until the client is gone. Returns an error message if the client sends
 /// something invalid.
 async fn pass_input(
-    client: &mut SocketReader,
+    client: &mut AggregatedMessageStream,
     to_node: &mut BulkSend,
     to_client: &SocketSender,
 ) -> Option<String> {
-    // The loop ends when the client times out or closes the connection.
-    while let Ok(Some(message)) = timeout(MAX_SILENCE, client.next()).await {
+    // The loop ends when the client times out, is gone, or breaks the protocol.
+    while let Ok(Some(Ok(message))) = timeout(MAX_SILENCE, client.recv()).await {
         let sent = match message {
-            ClientMessage::Binary(bytes) => send_input(to_node, &bytes).await,
-            ClientMessage::Text(text) => match serde_json::from_slice(&text) {
+            AggregatedMessage::Binary(bytes) => send_input(to_node, &bytes).await,
+            AggregatedMessage::Text(text) => match serde_json::from_str(&text) {
                 Ok(ExecRequest::Resize(new)) => to_node.send_message(&ToCommand::Resize(size(new))).await,
                 Ok(ExecRequest::Signal(name)) => to_node.send_message(&ToCommand::Signal(name)).await,
                 Ok(ExecRequest::EndOfInput {}) => to_node.send_message(&ToCommand::EndOfInput).await,
                 Ok(ExecRequest::Start(_)) => return Some("`start` can be sent only once".to_owned()),
                 Err(error) => return Some(format!("a message cannot be read: {error}")),
             },
-            ClientMessage::Ping(bytes) => {
-                to_client.pong(bytes);
+            AggregatedMessage::Ping(bytes) => {
+                to_client.pong(&bytes);
                 Ok(())
             }
-            ClientMessage::Pong => Ok(()),
+            AggregatedMessage::Pong(_) => Ok(()),
+            AggregatedMessage::Close(_) => break,
         };
         if sent.is_err() {
             // Leave it to the node's last message to end the session, because that message explains the failure.
