@@ -2,17 +2,21 @@
 
 #![no_main]
 
-#[expect(dead_code, reason = "the module also writes requests")]
+#[expect(dead_code, reason = "the module has more than the parser")]
 #[path = "../../nodes/agent/launch/src/serve/http.rs"]
 mod http;
 
 use libfuzzer_sys::fuzz_target;
 use std::pin::pin;
 use std::task::{Context, Waker};
+use tidegate_wire::peer::HttpRequest;
 
 async fn read_whole(response: &[u8]) -> std::io::Result<()> {
     let mut unread = response;
-    let (_, mut body) = http::read_head(&mut unread, "GET").await?;
+    let request =
+        HttpRequest { method: "GET".to_owned(), path_and_query: "/".to_owned(), headers: Vec::new() };
+    let (_, awaited) = http::encode_head(&request, 80, 0)?;
+    let (_, mut body) = awaited.read_head(&mut unread).await?;
     let mut length = 0;
     while let Some(chunk) = body.next_chunk(&mut unread).await? {
         length += chunk.len();

@@ -9,14 +9,14 @@ use tidegate_wire::{
     serve::{FromInstance, ToInstance, path_at_host},
 };
 use tokio::{
-    io::{AsyncBufReadExt, AsyncWriteExt, BufReader, BufWriter},
+    io::{AsyncReadExt, AsyncWriteExt, BufReader, BufWriter},
     net::{tcp, unix},
     time::timeout,
 };
 
 use super::{
     calls::{read_message, write_message},
-    http::{SWITCHING_PROTOCOLS, encode_head, read_head},
+    http::{AwaitedResponse, SWITCHING_PROTOCOLS, encode_head},
     model_name::rename_model,
     model_server::{ModelServer, ServerConnection},
     progress::ComputedRequest,
@@ -51,8 +51,11 @@ pub(super) async fn forward(
     let computed = server.progress.begin();
     head.path_and_query = server.resolve_path(&head.path_and_query);
     rename_model(server, &mut head, &mut body).await;
-    let mut connection = match server.connect(server.settings.scoring.port).await {
-        Ok(connection) => connection,
+    let connected = server.connect(server.settings.scoring.port).await;
+    let prepared =
+        connected.and_then(|connection| Ok((encode_head(&head, connection.port, body.len())?, connection)));
+    let ((head, awaited), mut connection) = match prepared {
+        Ok(prepared) => prepared,
         Err(error) => return write_message(&mut caller.to, &FromInstance::Broken(error.to_string())).await,
     };
     let ServerConnection { from, to, port } = &mut connection;
@@ -61,14 +64,14 @@ pub(super) async fn forward(
     let sending = async {
         // A server may respond and close before reading the body. Tolerate the write error, because the response
         // explains what happened.
-        let request = send_request(to, encode_head(&head, *port, body.len()), body);
+        let request = send_request(to, head, body);
         is_sent = timeout(server.request_timeout(), request).await.is_ok_and(|sent| sent.is_ok());
         pass_on_caller(&mut caller.from, to, server.request_timeout()).await;
     };
     let relayed = tokio::select! {
         biased;
         () = sending => Err(ForwardFailure::CallerLeft),
-        relayed = relay.relay(from, &head.method, *port) => relayed,
+        relayed = relay.relay(from, awaited, *port) => relayed,
     };
     match relayed {
         Ok(keeps_connection) if keeps_connection && is_sent => server.keep(connection),
@@ -122,15 +125,16 @@ async fn abandon(
     let ServerConnection { mut from, to, .. } = connection;
     // Closing the write half looks like a closed connection to the server.
     drop(to);
+    let mut first = [0];
     if server.settings.tells_port {
         // Keep the slot until the server reacts: a scoring script cannot be interrupted, so another request would only
         // queue behind it.
-        let _sign = from.fill_buf().await;
+        let _sign = from.read(&mut first).await;
         return;
     }
     drop(slot);
     tokio::select! {
-        _sign = from.fill_buf() => {}
+        _sign = from.read(&mut first) => {}
         () = computed.irrelevant() => {}
     }
 }
@@ -147,11 +151,11 @@ impl ResponseRelay<'_> {
     /// request.
     async fn relay(
         &mut self,
-        from: &mut BufReader<tcp::OwnedReadHalf>,
-        method: &str,
+        from: &mut tcp::OwnedReadHalf,
+        awaited: AwaitedResponse,
         port: u16,
     ) -> Result<bool, ForwardFailure> {
-        let (mut head, mut body) = self.receive(read_head(from, method)).await?;
+        let (mut head, mut body) = self.receive(awaited.read_head(from)).await?;
         self.is_tunnel = head.status == SWITCHING_PROTOCOLS;
         hide_local_address(&mut head, port);
         to_caller(write_message(&mut self.to, &FromInstance::Answer(head))).await?;
@@ -160,7 +164,7 @@ impl ResponseRelay<'_> {
         }
         to_caller(write_message(&mut self.to, &FromInstance::End)).await?;
         to_caller(self.to.flush()).await?;
-        Ok(body.keeps_connection)
+        Ok(body.keeps_connection())
     }
 
     /// Awaits `read`, a read from the server. If it is not ready at once, the buffered data is first flushed to the

@@ -18,7 +18,7 @@ use tidegate_wire::{
     serve::{InstanceSettings, ServerProbe},
 };
 use tokio::{
-    io::{AsyncWriteExt, BufReader},
+    io::AsyncWriteExt,
     net::{
         TcpStream,
         tcp::{OwnedReadHalf, OwnedWriteHalf},
@@ -27,12 +27,7 @@ use tokio::{
     time::{Instant, timeout},
 };
 
-use super::{
-    InstanceFailure, doing,
-    http::{encode_head, read_head},
-    model_name::OnlyModel,
-    progress::ServerProgress,
-};
+use super::{InstanceFailure, doing, http::encode_head, model_name::OnlyModel, progress::ServerProgress};
 
 /// The file in the run's temporary folder to which a server that chooses its own port writes it.
 const PORT_FILE: &str = "tidegate-port";
@@ -40,8 +35,6 @@ const PORT_FILE: &str = "tidegate-port";
 const IDLE_CONNECTION: Duration = Duration::from_millis(900);
 /// The number of bytes that are shown of the response to a failed probe.
 const SHOWN_BYTES: usize = 120;
-/// The maximum number of bytes of a response that are read at once.
-const READ_BYTES: usize = 32 << 10;
 /// The path that is probed first when the health path has to be guessed. Most servers of language models respond there
 /// once the model is loaded.
 const DEFAULT_HEALTH_PATH: &str = "/health";
@@ -68,7 +61,7 @@ pub(super) struct ModelServer {
 }
 
 pub(super) struct ServerConnection {
-    pub(super) from: BufReader<OwnedReadHalf>,
+    pub(super) from: OwnedReadHalf,
     pub(super) to: OwnedWriteHalf,
     pub(super) port: u16,
 }
@@ -76,8 +69,7 @@ pub(super) struct ServerConnection {
 impl ServerConnection {
     /// Returns `true` if the server has neither closed the connection nor sent more than its response.
     fn is_quiet(&self) -> bool {
-        let read = self.from.get_ref().try_read(&mut [0]);
-        self.from.buffer().is_empty() && read.is_err_and(|error| error.kind() == io::ErrorKind::WouldBlock)
+        self.from.try_read(&mut [0]).is_err_and(|error| error.kind() == io::ErrorKind::WouldBlock)
     }
 }
 
@@ -140,7 +132,7 @@ impl ModelServer {
         let stream = stream.map_err(|error| io::Error::other(format!("127.0.0.1:{port}: {error}")))?;
         stream.set_nodelay(true)?;
         let (from, to) = stream.into_split();
-        Ok(ServerConnection { from: BufReader::with_capacity(READ_BYTES, from), to, port })
+        Ok(ServerConnection { from, to, port })
     }
 
     fn take_idle(&self, port: u16) -> Option<ServerConnection> {
@@ -202,8 +194,9 @@ impl ModelServer {
         // Ask the server to close the connection, which would otherwise tie up a single-threaded server.
         let headers = vec![("connection".to_owned(), BlobData(b"close".to_vec()))];
         let request = HttpRequest { method: "GET".to_owned(), path_and_query: path.to_owned(), headers };
-        to.write_all(&encode_head(&request, port, 0)).await?;
-        let (head, mut body) = read_head(&mut from, &request.method).await?;
+        let (request, awaited) = encode_head(&request, port, 0)?;
+        to.write_all(&request).await?;
+        let (head, mut body) = awaited.read_head(&mut from).await?;
         let mut bytes = Vec::new();
         while bytes.len() < enough
             && let Ok(Some(chunk)) = body.next_chunk(&mut from).await

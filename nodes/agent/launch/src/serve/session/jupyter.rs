@@ -22,14 +22,14 @@ use tidegate_wire::{
     serve::{FromInstance, InstanceReport, ToInstance},
 };
 use tokio::{
-    io::{AsyncWriteExt, BufReader},
+    io::AsyncWriteExt,
     net::{UnixListener, UnixStream},
     process::{Child, Command},
     time::{sleep, timeout},
 };
 
 use super::{SessionFailure, name_step};
-use crate::serve::http::{encode_head, header, read_head};
+use crate::serve::http::{AwaitedResponse, encode_head, header};
 use crate::serve::{read_message, write_message};
 
 const RETRY_INTERVAL: Duration = Duration::from_millis(100);
@@ -172,23 +172,24 @@ impl JupyterServer {
         write_message(&mut caller, &last).await
     }
 
-    async fn send_head(&self, mut head: HttpRequest) -> io::Result<UnixStream> {
+    async fn send_head(&self, mut head: HttpRequest) -> io::Result<(UnixStream, AwaitedResponse)> {
         let length = header(&head.headers, "content-length").unwrap_or("0");
         let length = length.parse::<usize>().map_err(io::Error::other)?;
         head.headers.retain(|(name, _)| name != "content-length");
         head.headers
             .push(("authorization".to_owned(), BlobData(format!("token {}", self.token).into_bytes())));
+        let (head, awaited) = encode_head(&head, 80, length)?;
         let mut connection = UnixStream::connect(&self.socket).await?;
-        connection.write_all(&encode_head(&head, 80, length)).await?;
-        Ok(connection)
+        connection.write_all(&head).await?;
+        Ok((connection, awaited))
     }
 
     async fn forward(&self, head: HttpRequest, caller: &mut UnixStream) -> io::Result<()> {
-        let method = head.method.clone();
-        if method != "GET" && head.path_and_query.starts_with("/api/contents") {
+        if head.method != "GET" && head.path_and_query.starts_with("/api/contents") {
             self.has_saved.store(true, Relaxed);
         }
-        let (from_server, mut to_server) = self.send_head(head).await?.into_split();
+        let (connection, awaited) = self.send_head(head).await?;
+        let (mut from_server, mut to_server) = connection.into_split();
         let (mut from_caller, mut to_caller) = caller.split();
         let sending = async {
             while let Ok(ToInstance::Data(chunk)) = read_message(&mut from_caller).await {
@@ -197,8 +198,7 @@ impl JupyterServer {
             }
         };
         let receiving = async {
-            let mut from_server = BufReader::with_capacity(64 << 10, from_server);
-            let (head, mut body) = read_head(&mut from_server, &method).await?;
+            let (head, mut body) = awaited.read_head(&mut from_server).await?;
             write_message(&mut to_caller, &FromInstance::Answer(head)).await?;
             while let Some(chunk) = body.next_chunk(&mut from_server).await? {
                 write_message(&mut to_caller, &FromInstance::Data(BlobData(chunk))).await?;
@@ -234,8 +234,8 @@ impl JupyterServer {
             path_and_query: "/api/kernels".to_owned(),
             headers: Vec::new(),
         };
-        let mut connection = BufReader::new(self.send_head(head).await?);
-        let (response, mut body) = read_head(&mut connection, "GET").await?;
+        let (mut connection, awaited) = self.send_head(head).await?;
+        let (response, mut body) = awaited.read_head(&mut connection).await?;
         if response.status != 200 {
             return Err(io::Error::other(format!("its list of kernels has the status {}", response.status)));
         }
