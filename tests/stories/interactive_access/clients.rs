@@ -125,6 +125,22 @@ fn ssh_programs_work(person: &PersonAtClient<'_>) -> Result<()> {
     same("sftp-back")?;
     assert_eq!(person.ssh("ls by-s*; true")?, "");
 
+    // A tree keeps its modes and times, and links of both kinds point where they should.
+    let orders = "put -Rp data tree\nchmod 750 tree/deep/file\nln -s deep/file tree/soft\nln tree/deep/file tree/hard\n";
+    let old = std::time::UNIX_EPOCH + std::time::Duration::from_secs(1_000_000_000);
+    fs::File::open(home.path().join("data/deep/file"))?.set_modified(old)?;
+    person.output(
+        "sftp",
+        &["-F", config, "-fb", &home.write("orders", orders)?.to_string_lossy(), HOST],
+        0,
+    )?;
+    assert_eq!(
+        person.ssh("readlink tree/soft; stat -c '%a %h %Y' tree/hard")?,
+        "deep/file\n750 2 1000000000\n"
+    );
+    person.output("scp", &["-F", config, "-r", &format!("{HOST}:tree"), "tree-back"], 0)?;
+    same("tree-back/soft")?;
+
     // Streams data in both directions at once, with SSH rekeying during the transfer.
     let mut filter = person.command("ssh", &["-F", config, "-o", "RekeyLimit=1M", HOST, "cat"]);
     let mut filter = filter.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn()?;

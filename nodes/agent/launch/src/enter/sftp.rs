@@ -6,17 +6,13 @@ mod files;
 
 use std::io::{self, BufRead, BufReader, Read, Write};
 
-use super::ssh::format::{Message, SshValues, wrong};
-use files::{Files, Reply};
+use bytes::{Buf, Bytes};
+use russh_sftp::protocol::{Packet, StatusCode};
+
+use files::Files;
 
 /// The maximum size of a message, which is also OpenSSH's limit.
 const MAX_BYTES: u32 = 256 << 10;
-const INIT: u8 = 1;
-const VERSION: u8 = 2;
-const OUR_VERSION: u32 = 3;
-const STATUS: u8 = 101;
-/// The extensions to version 3 that this server supports.
-const EXTENSIONS: [&str; 3] = ["posix-rename@openssh.com", "hardlink@openssh.com", "fsync@openssh.com"];
 
 /// Serves SFTP requests until standard input ends.
 ///
@@ -27,6 +23,7 @@ pub fn serve() -> io::Result<()> {
     serve_on(io::stdin().lock(), io::stdout().lock())
 }
 
+/// The crate's own loop is not used: it needs a runtime for calls that all block, and tells nobody why it has ended.
 fn serve_on(from: impl Read, mut to: impl Write) -> io::Result<()> {
     let mut from = BufReader::new(from);
     let mut files = Files::default();
@@ -35,111 +32,122 @@ fn serve_on(from: impl Read, mut to: impl Write) -> io::Result<()> {
         from.read_exact(&mut length)?;
         let length = u32::from_be_bytes(length);
         if !(1..=MAX_BYTES).contains(&length) {
-            return Err(wrong(format!("a request has {length} bytes")));
+            return Err(bad_message(format!("a request has {length} bytes")));
         }
         let mut request = vec![0; length as usize];
         from.read_exact(&mut request)?;
-        let response = handle_request(&request, &mut files)?;
-        to.write_all(&Message::default().bytes(&response).0)?;
+
+        let response = respond(request.into(), &mut files)?;
+        to.write_all(&Bytes::try_from(response).map_err(io::Error::other)?)?;
         to.flush()?;
     }
     Ok(())
 }
 
-fn handle_request(request: &[u8], files: &mut Files) -> io::Result<Vec<u8>> {
-    let mut reader = SshValues(request);
-    let kind = reader.byte()?;
-    if kind == INIT {
-        let hello = Message::new(VERSION).u32(OUR_VERSION);
-        return Ok(EXTENSIONS.iter().fold(hello, |hello, name| hello.bytes(name.as_bytes()).bytes(b"1")).0);
-    }
-    let id = reader.u32()?;
-    Ok(match files.carry_out(kind, reader) {
-        Ok(Reply::Done) => status(id, 0, "Success"),
-        Ok(Reply::Message(kind, content)) => Message::new(kind).u32(id).raw(&content.0).0,
-        Err(error) => status(id, code(&error), &error.to_string()),
-    })
+fn respond(mut request: Bytes, files: &mut Files) -> io::Result<Packet> {
+    // The id follows the type. It is read here, because the refusal of a malformed request needs it too.
+    let id = request.slice(1..).try_get_u32().map_err(bad_message)?;
+    let request = Packet::try_from(&mut request).map_err(bad_message);
+    let response = request.and_then(|request| files.carry_out(id, request));
+    Ok(response.unwrap_or_else(|error| Packet::status(id, status_of(&error), &error.to_string(), "en")))
 }
 
-fn status(id: u32, code: u32, text: &str) -> Vec<u8> {
-    Message::new(STATUS).u32(id).u32(code).bytes(text.as_bytes()).bytes(b"en").0
+fn bad_message(why: impl std::fmt::Display) -> io::Error {
+    io::Error::new(io::ErrorKind::InvalidData, why.to_string())
 }
 
-fn code(error: &io::Error) -> u32 {
+fn status_of(error: &io::Error) -> StatusCode {
     match error.kind() {
-        io::ErrorKind::UnexpectedEof => 1,
-        io::ErrorKind::NotFound => 2,
-        io::ErrorKind::PermissionDenied => 3,
-        io::ErrorKind::InvalidData => 5,
-        io::ErrorKind::Unsupported => 8,
-        _ => 4,
+        io::ErrorKind::UnexpectedEof => StatusCode::Eof,
+        io::ErrorKind::NotFound => StatusCode::NoSuchFile,
+        io::ErrorKind::PermissionDenied => StatusCode::PermissionDenied,
+        io::ErrorKind::InvalidData => StatusCode::BadMessage,
+        io::ErrorKind::Unsupported => StatusCode::OpUnsupported,
+        _ => StatusCode::Failure,
     }
 }
 
 #[cfg(test)]
 mod tests {
+    use std::{ffi::OsStr, fs, os::unix::ffi::OsStrExt};
+
     use super::*;
 
-    /// The answers to these requests, without their length.
-    fn collect_responses(requests: &[Message]) -> io::Result<Vec<Vec<u8>>> {
-        let sent: Vec<u8> = requests.iter().flat_map(|one| Message::default().bytes(&one.0).0).collect();
+    /// Encodes a request by hand, so that these tests do not share a mistake with the crate.
+    fn encode(kind: u8, id: u32, fields: &[&[u8]]) -> Vec<u8> {
+        string(&[&[kind][..], &id.to_be_bytes(), &fields.concat()].concat())
+    }
+
+    fn string(bytes: &[u8]) -> Vec<u8> {
+        [&(bytes.len() as u32).to_be_bytes(), bytes].concat()
+    }
+
+    fn collect_responses(requests: &[Vec<u8>]) -> Vec<Packet> {
         let mut received = Vec::new();
-        serve_on(&*sent, &mut received)?;
-        let (mut reader, mut all) = (SshValues(&received), Vec::new());
-        while !reader.0.is_empty() {
-            all.push(reader.read_bytes()?.to_vec());
+        serve_on(&*requests.concat(), &mut received).unwrap();
+
+        let mut received = Bytes::from(received);
+        let mut all = Vec::new();
+        while let Ok(length) = received.try_get_u32() {
+            all.push(Packet::try_from(&mut received.split_to(length as usize)).unwrap());
         }
-        Ok(all)
+        all
+    }
+
+    fn list_statuses(responses: &[Packet]) -> Vec<(u32, StatusCode)> {
+        let status = |response: &Packet| match response {
+            Packet::Status(status) => Some((status.id, status.status_code)),
+            _ => None,
+        };
+        responses.iter().filter_map(status).collect()
     }
 
     #[test]
-    fn sftp_writes_reads_and_renames_a_file() {
+    fn sftp_writes_reads_and_renames_a_file_whose_name_is_not_utf8() {
         let temp = tempfile::tempdir().unwrap();
-        let path = |name: &str| temp.path().join(name).into_os_string().into_encoded_bytes();
-        // Open the file for reading and writing, and create it, with no attributes.
-        let open = Message::new(3).u32(1).bytes(&path("a")).u32(0x1b).u32(0);
+        let [first, second] = [b"a\xe9", b"b\xe9"].map(|name| temp.path().join(OsStr::from_bytes(name)));
+        let [a, b] = [&first, &second].map(|path| string(path.as_os_str().as_bytes()));
+        let handle = string(&[0; 4]);
         let found = collect_responses(&[
-            Message::new(INIT).u32(3),
-            open,
-            Message::new(6).u32(2).bytes(&0_u32.to_be_bytes()).u64(0).bytes(b"some text"),
-            Message::new(5).u32(3).bytes(&0_u32.to_be_bytes()).u64(5).u32(100),
-            Message::new(5).u32(4).bytes(&0_u32.to_be_bytes()).u64(9).u32(100),
-            Message::new(4).u32(5).bytes(&0_u32.to_be_bytes()),
-            Message::new(200).u32(6).bytes(b"posix-rename@openssh.com").bytes(&path("a")).bytes(&path("b")),
-            Message::new(17).u32(7).bytes(&path("a")),
-        ])
-        .unwrap();
-        assert_eq!(found[0][..5], [VERSION, 0, 0, 0, 3]);
-        assert_eq!(found[1], Message::new(102).u32(1).bytes(&[0; 4]).0);
-        assert_eq!(found[3], Message::new(103).u32(3).bytes(b"text").0);
-        let codes: Vec<u8> = [2, 4, 5, 6, 7].map(|at: usize| found[at][8]).into();
-        assert_eq!(codes, [0, 1, 0, 0, 2]);
-        assert_eq!(std::fs::read(temp.path().join("b")).unwrap(), b"some text");
+            encode(1, 3, &[]),
+            // Open the file for reading and writing, and create it, with no attributes.
+            encode(3, 1, &[&a, &0x1b_u32.to_be_bytes(), &[0; 4]]),
+            encode(6, 2, &[&handle, &[0; 8], &string(b"some text")]),
+            encode(5, 3, &[&handle, &5_u64.to_be_bytes(), &100_u32.to_be_bytes()]),
+            encode(5, 4, &[&handle, &9_u64.to_be_bytes(), &100_u32.to_be_bytes()]),
+            encode(4, 5, &[&handle]),
+            encode(200, 6, &[&string(b"posix-rename@openssh.com"), &a, &b]),
+            encode(17, 7, &[&a]),
+        ]);
+
+        assert!(matches!(&found[0], Packet::Version(hello) if hello.version == 3), "{found:?}");
+        assert!(matches!(&found[3], Packet::Data(read) if read.data == b"text"), "{found:?}");
+        let done = StatusCode::Ok;
+        let expected = [(2, done), (4, StatusCode::Eof), (5, done), (6, done), (7, StatusCode::NoSuchFile)];
+        assert_eq!(list_statuses(&found), expected);
+        assert_eq!(fs::read(second).unwrap(), b"some text");
     }
 
     #[test]
     fn sftp_lists_a_directory_until_eof() {
         let temp = tempfile::tempdir().unwrap();
-        (0..250).for_each(|at| std::fs::write(temp.path().join(format!("file-{at}")), "x").unwrap());
-        let folder = temp.path().as_os_str().as_encoded_bytes();
-        let mut requests = vec![Message::new(11).u32(1).bytes(folder)];
-        requests.extend((0..5).map(|id| Message::new(12).u32(id).bytes(&[0; 4])));
-        let found = collect_responses(&requests).unwrap();
-        let counts = found
-            .iter()
-            .filter(|response| response[0] == 104)
-            .map(|response| SshValues(&response[5..]).u32().unwrap());
-        assert_eq!(counts.sum::<u32>(), 252);
-        assert_eq!(found.last().unwrap()[..9], [STATUS, 0, 0, 0, 4, 0, 0, 0, 1]);
+        (0..250).for_each(|at| fs::write(temp.path().join(format!("file-{at}")), "x").unwrap());
+        let mut requests = vec![encode(11, 9, &[&string(temp.path().as_os_str().as_bytes())])];
+        requests.extend((0..4).map(|id| encode(12, id, &[&string(&[0; 4])])));
+
+        let found = collect_responses(&requests);
+        let count =
+            |response: &Packet| if let Packet::Name(names) = response { names.files.len() } else { 0 };
+        assert_eq!(found.iter().map(count).sum::<usize>(), 252);
+        assert_eq!(list_statuses(&found), [(3, StatusCode::Eof)]);
     }
 
     #[test]
     fn sftp_rejects_invalid_requests() {
         assert!(serve_on(&[0xff_u8; 8][..], Vec::new()).is_err());
-        let found =
-            collect_responses(&[Message::new(99).u32(1), Message::new(3).u32(2), Message::new(5).u32(3)])
-                .unwrap();
-        let codes: Vec<u8> = found.iter().map(|response| response[8]).collect();
-        assert_eq!(codes, [8, 5, 5]);
+        let unknown = encode(200, 4, &[&string(b"statvfs@openssh.com"), &string(b".")]);
+        let found = collect_responses(&[encode(99, 1, &[]), encode(3, 2, &[]), encode(5, 3, &[]), unknown]);
+        let bad = StatusCode::BadMessage;
+        assert_eq!(list_statuses(&found), [(1, bad), (2, bad), (3, bad), (4, StatusCode::OpUnsupported)]);
     }
 }

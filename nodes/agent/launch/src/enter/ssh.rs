@@ -4,13 +4,16 @@
 //! Its encryption protects nothing, because the connection is already authenticated and encrypted. It exists because
 //! these clients support no other protocol. So the server has few algorithms, generates a new key each time, and
 //! accepts every login.
+//!
+//! The `russh` crate is not used, because it drops the request `eow@openssh.com`, by which a client says that its output
+//! is closed. With it, `ssh HOST yes | head -1` never ends, which `tests/stories/interactive_access/clients.rs` tries.
 
 mod channel_ends;
 mod channels;
 mod cipher;
 mod command;
 mod exchange;
-pub(in crate::enter) mod format;
+mod format;
 mod forward;
 mod packets;
 mod transport;

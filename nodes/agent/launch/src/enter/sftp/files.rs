@@ -12,59 +12,28 @@ use std::{
     path::{Path, PathBuf},
 };
 
-use super::{
-    super::ssh::format::{Message, SshValues, wrong},
-    attributes::{Attributes, describe, long_name},
+use bytes::Bytes;
+use russh_sftp::{
+    de::from_bytes,
+    extensions::{FSYNC, FsyncExtension, HARDLINK, HardlinkExtension, POSIX_RENAME, PosixRenameExtension},
+    protocol::{self, Attrs, Data, Extended, Name, Packet, SftpHandle, SftpString, StatusCode, Version},
 };
 
-// SFTP request types.
-const OPEN: u8 = 3;
-const CLOSE: u8 = 4;
-const READ: u8 = 5;
-const WRITE: u8 = 6;
-const LSTAT: u8 = 7;
-const FSTAT: u8 = 8;
-const SETSTAT: u8 = 9;
-const FSETSTAT: u8 = 10;
-const OPENDIR: u8 = 11;
-const READDIR: u8 = 12;
-const REMOVE: u8 = 13;
-const MKDIR: u8 = 14;
-const RMDIR: u8 = 15;
-const REALPATH: u8 = 16;
-const STAT: u8 = 17;
-const RENAME: u8 = 18;
-const READLINK: u8 = 19;
-const SYMLINK: u8 = 20;
-const EXTENDED: u8 = 200;
+use super::{
+    attributes::{apply_to_file, apply_to_path, describe_entry, mode_of},
+    bad_message,
+};
 
-// Flags of the SFTP `OPEN` request.
-const FLAG_READ: u32 = 1;
-const FLAG_WRITE: u32 = 2;
-const FLAG_APPEND: u32 = 4;
-const FLAG_CREATE: u32 = 8;
-const FLAG_TRUNCATE: u32 = 0x10;
-const FLAG_EXCLUSIVE: u32 = 0x20;
-
-// SFTP reply types.
-const HANDLE: u8 = 102;
-const DATA: u8 = 103;
-const NAME: u8 = 104;
-const ATTRS: u8 = 105;
 /// The maximum number of bytes that one request reads.
 const MAX_READ: usize = 64 << 10;
 /// The maximum number of folder entries in one response.
 const ENTRIES: usize = 100;
 
-pub(super) enum Reply {
-    Done,
-    /// A message of this type, without its request id.
-    Message(u8, Message),
-}
-
 #[derive(Default)]
 pub(super) struct Files {
-    open: BTreeMap<u32, Handle>,
+    open: BTreeMap<SftpHandle, Handle>,
+    /// The number of handles that were given out, which names the next one.
+    count: u32,
 }
 
 enum Handle {
@@ -74,117 +43,111 @@ enum Handle {
 }
 
 impl Files {
-    pub(super) fn carry_out(&mut self, kind: u8, mut reader: SshValues<'_>) -> io::Result<Reply> {
-        let reader = &mut reader;
-        match kind {
-            OPEN => self.open_file(reader),
-            CLOSE => {
-                self.open.remove(&number(reader)?).ok_or_else(unknown)?;
-                Ok(Reply::Done)
+    /// Carries out the request with this `id`, and returns the response.
+    pub(super) fn carry_out(&mut self, id: u32, request: Packet) -> io::Result<Packet> {
+        let done =
+            |result: io::Result<()>| result.map(|()| Packet::status(id, StatusCode::Ok, "Success", "en"));
+        let attributes = |found: fs::Metadata| Packet::Attrs(Attrs { id, attrs: (&found).into() });
+        let one_name = |name: PathBuf| Packet::Name(Name { id, files: vec![protocol::File::dummy(name)] });
+
+        match request {
+            Packet::Init(_) => {
+                let extensions =
+                    [POSIX_RENAME, HARDLINK, FSYNC].map(|name| (name.to_owned(), "1".to_owned()));
+                Ok(Version { extensions: extensions.into(), ..Version::new() }.into())
             }
-            READ => {
-                let file = self.lookup_file(reader)?;
-                let offset = reader.u64()?;
-                let mut bytes = vec![0; (reader.u32()? as usize).min(MAX_READ)];
-                match file.read_at(&mut bytes, offset)? {
-                    0 => Err(io::ErrorKind::UnexpectedEof.into()),
-                    count => Ok(Reply::Message(DATA, Message::default().bytes(&bytes[..count]))),
+            Packet::Open(open) => {
+                let mut options = OpenOptions::from(open.pflags);
+                options.mode(mode_of(&open.attrs).unwrap_or(0o666));
+                Ok(self.keep(id, Handle::File(options.open(path_of(&open.filename))?)))
+            }
+            Packet::Close(close) => done(self.open.remove(&close.handle).map(drop).ok_or_else(unknown)),
+            Packet::Read(read) => {
+                let mut data = vec![0; (read.len as usize).min(MAX_READ)];
+                let count = self.lookup_file(&read.handle)?.read_at(&mut data, read.offset)?;
+                data.truncate(count);
+                if count == 0 {
+                    Err(io::ErrorKind::UnexpectedEof.into())
+                } else {
+                    Ok(Data { id, data }.into())
                 }
             }
-            WRITE => {
-                let file = self.lookup_file(reader)?;
-                let offset = reader.u64()?;
-                to_reply(file.write_all_at(reader.read_bytes()?, offset))
+            Packet::Write(write) => {
+                done(self.lookup_file(&write.handle)?.write_all_at(&write.data, write.offset))
             }
-            LSTAT => attributes(&fs::symlink_metadata(read_path(reader)?)?),
-            FSTAT => attributes(&self.lookup_file(reader)?.metadata()?),
-            SETSTAT => {
-                let path = read_path(reader)?;
-                to_reply(Attributes::read(reader)?.give_to_path(path))
+
+            Packet::Stat(stat) => fs::metadata(path_of(&stat.path)).map(attributes),
+            Packet::Lstat(stat) => fs::symlink_metadata(path_of(&stat.path)).map(attributes),
+            Packet::Fstat(stat) => self.lookup_file(&stat.handle)?.metadata().map(attributes),
+            Packet::SetStat(set) => done(apply_to_path(&set.attrs, path_of(&set.path))),
+            Packet::FSetStat(set) => done(apply_to_file(&set.attrs, self.lookup_file(&set.handle)?)),
+
+            Packet::OpenDir(open) => {
+                let path = path_of(&open.path);
+                Ok(self.keep(id, Handle::Folder(path.to_owned(), fs::read_dir(path)?, vec!["..", "."])))
             }
-            FSETSTAT => {
-                let file = self.lookup_file(reader)?;
-                to_reply(Attributes::read(reader)?.give_to(file))
+            Packet::ReadDir(read) => Ok(Name { id, files: self.list(&read.handle)? }.into()),
+            Packet::MkDir(make) => {
+                let mode = mode_of(&make.attrs).unwrap_or(0o777);
+                done(DirBuilder::new().mode(mode).create(path_of(&make.path)))
             }
-            OPENDIR => {
-                let path = read_path(reader)?;
-                let folder = Handle::Folder(path.to_owned(), fs::read_dir(path)?, vec!["..", "."]);
-                Ok(self.keep(folder))
-            }
-            READDIR => self.list(reader),
-            REMOVE => to_reply(fs::remove_file(read_path(reader)?)),
-            MKDIR => {
-                let path = read_path(reader)?;
-                let mode = Attributes::read(reader)?.permissions.unwrap_or(0o777);
-                to_reply(DirBuilder::new().mode(mode).create(path))
-            }
-            RMDIR => to_reply(fs::remove_dir(read_path(reader)?)),
-            REALPATH => resolve_path(read_path(reader)?),
-            STAT => attributes(&fs::metadata(read_path(reader)?)?),
-            RENAME => {
-                let from = read_path(reader)?;
-                let to = read_path(reader)?;
-                // Unlike the POSIX rename extension, a plain `RENAME` must not replace an existing file.
-                if fs::symlink_metadata(to).is_ok() {
-                    return Err(io::ErrorKind::AlreadyExists.into());
-                }
-                to_reply(fs::rename(from, to))
-            }
-            READLINK => Ok(one_name(fs::read_link(read_path(reader)?)?.as_os_str())),
+            Packet::RmDir(remove) => done(fs::remove_dir(path_of(&remove.path))),
+
+            Packet::Remove(remove) => done(fs::remove_file(path_of(&remove.filename))),
+            // Unlike the POSIX rename extension, a plain `RENAME` must not replace an existing file.
+            Packet::Rename(rename) => match fs::symlink_metadata(path_of(&rename.newpath)) {
+                Ok(_) => Err(io::ErrorKind::AlreadyExists.into()),
+                Err(_) => done(fs::rename(path_of(&rename.oldpath), path_of(&rename.newpath))),
+            },
+            Packet::RealPath(real) => resolve_path(path_of(&real.path)).map(one_name),
+            Packet::ReadLink(read) => fs::read_link(path_of(&read.path)).map(one_name),
             // OpenSSH sends the target first, although the SFTP draft specifies the link path first.
-            SYMLINK => to_reply(symlink(read_path(reader)?, read_path(reader)?)),
-            EXTENDED => self.handle_extension(reader),
+            Packet::Symlink(link) => done(symlink(path_of(&link.linkpath), path_of(&link.targetpath))),
+            Packet::Extended(extended) => done(self.handle_extension(extended)),
             _ => Err(io::ErrorKind::Unsupported.into()),
         }
     }
 
-    fn handle_extension(&mut self, reader: &mut SshValues<'_>) -> io::Result<Reply> {
-        match reader.text()? {
-            "posix-rename@openssh.com" => to_reply(fs::rename(read_path(reader)?, read_path(reader)?)),
-            "hardlink@openssh.com" => to_reply(fs::hard_link(read_path(reader)?, read_path(reader)?)),
-            "fsync@openssh.com" => to_reply(self.lookup_file(reader)?.sync_all()),
+    fn handle_extension(&self, extended: Extended) -> io::Result<()> {
+        let data = &mut Bytes::from(extended.data);
+        match extended.request.as_str() {
+            POSIX_RENAME => {
+                let PosixRenameExtension { oldpath, newpath } = from_bytes(data).map_err(bad_message)?;
+                fs::rename(path_of(&oldpath), path_of(&newpath))
+            }
+            HARDLINK => {
+                let HardlinkExtension { oldpath, newpath } = from_bytes(data).map_err(bad_message)?;
+                fs::hard_link(path_of(&oldpath), path_of(&newpath))
+            }
+            FSYNC => {
+                let FsyncExtension { handle } = from_bytes(data).map_err(bad_message)?;
+                self.lookup_file(&handle)?.sync_all()
+            }
             _ => Err(io::ErrorKind::Unsupported.into()),
         }
     }
 
-    fn open_file(&mut self, reader: &mut SshValues<'_>) -> io::Result<Reply> {
-        let path = read_path(reader)?;
-        let flags = reader.u32()?;
-        let mode = Attributes::read(reader)?.permissions.unwrap_or(0o666);
-        let has = |flag: u32| flags & flag != 0;
-        let mut options = OpenOptions::new();
-        options
-            .read(has(FLAG_READ))
-            .write(has(FLAG_WRITE))
-            .append(has(FLAG_APPEND))
-            .truncate(has(FLAG_TRUNCATE) && has(FLAG_WRITE))
-            .mode(mode);
-        // The exclusive flag is meaningful only together with the create flag.
-        options.create(has(FLAG_CREATE)).create_new(has(FLAG_CREATE) && has(FLAG_EXCLUSIVE));
-        Ok(self.keep(Handle::File(options.open(path)?)))
+    /// Stores `opened` under a new handle, and returns the response with that handle.
+    fn keep(&mut self, id: u32, opened: Handle) -> Packet {
+        let handle = SftpHandle::from(&self.count.to_be_bytes());
+        self.count = self.count.wrapping_add(1);
+        self.open.insert(handle.clone(), opened);
+        protocol::Handle { id, handle }.into()
     }
 
-    /// Stores `handle` under a new number, and returns the reply with that number.
-    fn keep(&mut self, handle: Handle) -> Reply {
-        let number = self.open.last_key_value().map_or(0, |(last, _)| last.wrapping_add(1));
-        self.open.insert(number, handle);
-        Reply::Message(HANDLE, Message::default().bytes(&number.to_be_bytes()))
-    }
-
-    fn lookup_file(&self, reader: &mut SshValues<'_>) -> io::Result<&File> {
-        match self.open.get(&number(reader)?) {
+    fn lookup_file(&self, handle: &SftpHandle) -> io::Result<&File> {
+        match self.open.get(handle) {
             Some(Handle::File(file)) => Ok(file),
             Some(Handle::Folder(..)) | None => Err(unknown()),
         }
     }
 
-    fn list(&mut self, reader: &mut SshValues<'_>) -> io::Result<Reply> {
-        let Some(Handle::Folder(path, entries, first)) = self.open.get_mut(&number(reader)?) else {
+    fn list(&mut self, handle: &SftpHandle) -> io::Result<Vec<protocol::File>> {
+        let Some(Handle::Folder(path, entries, first)) = self.open.get_mut(handle) else {
             return Err(unknown());
         };
-        let mut count = 0;
-        let mut names = Message::default();
-        while count < ENTRIES as u32 {
+        let mut files = Vec::new();
+        while files.len() < ENTRIES {
             let name = match first.pop() {
                 Some(name) => name.into(),
                 None => match entries.next() {
@@ -194,58 +157,30 @@ impl Files {
             };
             // Skip files that were deleted since the directory was listed.
             if let Ok(found) = fs::symlink_metadata(path.join(&name)) {
-                names = describe_name(names, &name, &found);
-                count += 1;
+                files.push(describe_entry(&name, &found));
             }
         }
-        match count {
-            0 => Err(io::ErrorKind::UnexpectedEof.into()),
-            count => Ok(Reply::Message(NAME, Message::default().u32(count).raw(&names.0))),
-        }
+        if files.is_empty() { Err(io::ErrorKind::UnexpectedEof.into()) } else { Ok(files) }
     }
 }
 
-fn describe_name(names: Message, name: &OsStr, found: &fs::Metadata) -> Message {
-    describe(names.bytes(name.as_bytes()).bytes(&long_name(name.as_bytes(), found)), found)
-}
-
-fn read_path<'a>(reader: &mut SshValues<'a>) -> io::Result<&'a Path> {
-    let path = Path::new(OsStr::from_bytes(reader.read_bytes()?));
-    Ok(if path.as_os_str().is_empty() { Path::new(".") } else { path })
-}
-
-fn number(reader: &mut SshValues<'_>) -> io::Result<u32> {
-    SshValues(reader.read_bytes()?).u32()
+fn path_of(name: &SftpString) -> &Path {
+    if name.is_empty() { Path::new(".") } else { Path::new(OsStr::from_bytes(name)) }
 }
 
 fn unknown() -> io::Error {
-    wrong("there is no such open file")
+    bad_message("there is no such open file")
 }
 
-fn to_reply(result: io::Result<()>) -> io::Result<Reply> {
-    result.map(|()| Reply::Done)
-}
-
-fn attributes(found: &fs::Metadata) -> io::Result<Reply> {
-    Ok(Reply::Message(ATTRS, describe(Message::default(), found)))
-}
-
-/// Returns a reply with the canonical form of `path`. Its last component need not exist, because clients resolve a path
-/// before they create it.
-fn resolve_path(path: &Path) -> io::Result<Reply> {
-    let found = match fs::canonicalize(path) {
+/// Returns the canonical form of `path`. Its last component need not exist, because clients resolve a path before they
+/// create it.
+fn resolve_path(path: &Path) -> io::Result<PathBuf> {
+    match fs::canonicalize(path) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => {
             let parent = path.parent().filter(|parent| !parent.as_os_str().is_empty());
             let parent = fs::canonicalize(parent.unwrap_or(Path::new(".")))?;
             path.file_name().map_or(Err(error), |name| Ok(parent.join(name)))
         }
         found => found,
-    };
-    Ok(one_name(found?.as_os_str()))
-}
-
-fn one_name(name: &OsStr) -> Reply {
-    let name = name.as_bytes();
-    // Send empty attributes, because clients ignore them in this reply.
-    Reply::Message(NAME, Message::default().u32(1).bytes(name).bytes(name).u32(0))
+    }
 }

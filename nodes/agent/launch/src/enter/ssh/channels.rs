@@ -12,7 +12,7 @@ use tokio::sync::{Semaphore, mpsc};
 use super::{
     channel_ends::{ChannelEvent, ChannelInput, ChannelOutput},
     command::{self, CommandSetup, SessionRequest},
-    format::{Message, SshValues, wrong},
+    format::{SshMessage, SshValues, wrong},
     forward::{self, ForwardTarget},
     packets::Outgoing,
 };
@@ -72,12 +72,12 @@ impl Channels {
     pub(super) fn handle(&mut self, message: &[u8], out: &mut Outgoing) -> io::Result<()> {
         let mut reader = SshValues(message);
         match reader.byte()? {
-            SERVICE_REQUEST => out.push(&Message::new(SERVICE_ACCEPT).bytes(reader.read_bytes()?).0),
+            SERVICE_REQUEST => out.push(&SshMessage::new(SERVICE_ACCEPT).bytes(reader.read_bytes()?).0),
             // A controller has already authenticated this client, so accept any login.
-            USERAUTH_REQUEST => out.push(&Message::new(USERAUTH_SUCCESS).0),
+            USERAUTH_REQUEST => out.push(&SshMessage::new(USERAUTH_SUCCESS).0),
             GLOBAL_REQUEST => {
                 reader.read_bytes()?;
-                if reader.flag()? { out.push(&Message::new(REQUEST_FAILURE).0) } else { Ok(()) }
+                if reader.flag()? { out.push(&SshMessage::new(REQUEST_FAILURE).0) } else { Ok(()) }
             }
             CHANNEL_OPEN => self.open(reader, out),
             CHANNEL_WINDOW_ADJUST => {
@@ -157,7 +157,11 @@ impl Channels {
     fn close(&mut self, number: u32, out: &mut Outgoing) -> io::Result<()> {
         let Some(channel) = self.open.remove(&number) else { return Ok(()) };
         channel.output.window.close();
-        if channel.is_closed { Ok(()) } else { out.push(&Message::new(CHANNEL_CLOSE).u32(channel.theirs).0) }
+        if channel.is_closed {
+            Ok(())
+        } else {
+            out.push(&SshMessage::new(CHANNEL_CLOSE).u32(channel.theirs).0)
+        }
     }
 
     fn request(&mut self, mut reader: SshValues<'_>, out: &mut Outgoing) -> io::Result<()> {
@@ -167,7 +171,9 @@ impl Channels {
         let is_done = channel.carry_out(kind, reader)?;
         if wants_reply {
             out.push(
-                &Message::new(if is_done { CHANNEL_SUCCESS } else { CHANNEL_FAILURE }).u32(channel.theirs).0,
+                &SshMessage::new(if is_done { CHANNEL_SUCCESS } else { CHANNEL_FAILURE })
+                    .u32(channel.theirs)
+                    .0,
             )
         } else {
             Ok(())
@@ -193,16 +199,16 @@ impl Channels {
             }
             ChannelEvent::Taken(count) => channel.adjust_window(count as u32, out),
             ChannelEvent::Output { is_error: false, bytes } => {
-                out.push(&Message::new(CHANNEL_DATA).u32(theirs).bytes(&bytes).0)
+                out.push(&SshMessage::new(CHANNEL_DATA).u32(theirs).bytes(&bytes).0)
             }
             ChannelEvent::Output { is_error: true, bytes } => {
-                out.push(&Message::new(CHANNEL_EXTENDED_DATA).u32(theirs).u32(1).bytes(&bytes).0)
+                out.push(&SshMessage::new(CHANNEL_EXTENDED_DATA).u32(theirs).u32(1).bytes(&bytes).0)
             }
-            ChannelEvent::EndOfOutput => out.push(&Message::new(CHANNEL_EOF).u32(theirs).0),
+            ChannelEvent::EndOfOutput => out.push(&SshMessage::new(CHANNEL_EOF).u32(theirs).0),
             ChannelEvent::Exited(code) => {
-                let status = Message::new(CHANNEL_REQUEST).u32(theirs).bytes(b"exit-status").flag(false);
+                let status = SshMessage::new(CHANNEL_REQUEST).u32(theirs).bytes(b"exit-status").flag(false);
                 out.push(&status.u32(code.cast_unsigned()).0)?;
-                out.push(&Message::new(CHANNEL_EOF).u32(theirs).0)?;
+                out.push(&SshMessage::new(CHANNEL_EOF).u32(theirs).0)?;
                 channel.close(out)
             }
             ChannelEvent::Closed => channel.close(out),
@@ -211,13 +217,15 @@ impl Channels {
 }
 
 fn refuse(theirs: u32, code: u32, reason: &str, out: &mut Outgoing) -> io::Result<()> {
-    out.push(&Message::new(CHANNEL_OPEN_FAILURE).u32(theirs).u32(code).bytes(reason.as_bytes()).bytes(b"").0)
+    out.push(
+        &SshMessage::new(CHANNEL_OPEN_FAILURE).u32(theirs).u32(code).bytes(reason.as_bytes()).bytes(b"").0,
+    )
 }
 
 impl Channel {
     fn confirm(&self, number: u32, out: &mut Outgoing) -> io::Result<()> {
         out.push(
-            &Message::new(CHANNEL_OPEN_CONFIRMATION)
+            &SshMessage::new(CHANNEL_OPEN_CONFIRMATION)
                 .u32(self.theirs)
                 .u32(number)
                 .u32(self.window)
@@ -229,7 +237,7 @@ impl Channel {
     /// Closes the server's side of the channel. The client still has to close its side.
     fn close(&mut self, out: &mut Outgoing) -> io::Result<()> {
         self.is_closed = true;
-        out.push(&Message::new(CHANNEL_CLOSE).u32(self.theirs).0)
+        out.push(&SshMessage::new(CHANNEL_CLOSE).u32(self.theirs).0)
     }
 
     fn give(&self, input: ChannelInput) {
@@ -255,7 +263,7 @@ impl Channel {
         }
         let more = std::mem::take(&mut self.taken);
         self.window += more;
-        out.push(&Message::new(CHANNEL_WINDOW_ADJUST).u32(self.theirs).u32(more).0)
+        out.push(&SshMessage::new(CHANNEL_WINDOW_ADJUST).u32(self.theirs).u32(more).0)
     }
 
     /// Executes a channel request. Returns `false` if the request is unknown or not possible.

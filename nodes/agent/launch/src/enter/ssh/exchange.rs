@@ -12,7 +12,7 @@ use ring::{
 
 use super::{
     cipher::{AES_128, AES_256, CHACHA, KeyBytes, PacketCipher},
-    format::{Message, SshValues, wrong},
+    format::{SshMessage, SshValues, wrong},
 };
 
 pub(super) const KEXINIT: u8 = 20;
@@ -61,7 +61,7 @@ pub(super) fn offer() -> io::Result<Vec<u8>> {
     let ciphers = CIPHERS.join(",");
     let lists =
         [EXCHANGE, HOST_KEY, &ciphers, &ciphers, "hmac-sha2-256", "hmac-sha2-256", "none", "none", "", ""];
-    let offer = Message::new(KEXINIT).raw(&cookie);
+    let offer = SshMessage::new(KEXINIT).raw(&cookie);
     Ok(lists.iter().fold(offer, |offer, list| offer.bytes(list.as_bytes())).flag(false).u32(0).0)
 }
 
@@ -109,15 +109,18 @@ pub(super) fn reply_to_init(
     let ours = secret.compute_public_key().map_err(failed)?;
     let shared =
         agree_ephemeral(secret, &UnparsedPublicKey::new(&X25519, theirs), <[u8]>::to_vec).map_err(failed)?;
-    let shared = Message::default().positive(&shared).0;
+    let shared = SshMessage::default().positive(&shared).0;
 
-    let host_key = Message::default().bytes(HOST_KEY.as_bytes()).bytes(host.0.public_key().as_ref()).0;
-    let transcript =
-        greetings.lines.iter().chain(&greetings.offers).fold(Message::default(), |all, one| all.bytes(one));
+    let host_key = SshMessage::default().bytes(HOST_KEY.as_bytes()).bytes(host.0.public_key().as_ref()).0;
+    let transcript = greetings
+        .lines
+        .iter()
+        .chain(&greetings.offers)
+        .fold(SshMessage::default(), |all, one| all.bytes(one));
     let transcript = transcript.bytes(&host_key).bytes(theirs).bytes(ours.as_ref()).raw(&shared).0;
     let exchange = digest(&SHA256, &transcript).as_ref().to_vec();
-    let signature = Message::default().bytes(HOST_KEY.as_bytes()).bytes(host.0.sign(&exchange).as_ref()).0;
-    let reply = Message::new(KEX_ECDH_REPLY).bytes(&host_key).bytes(ours.as_ref()).bytes(&signature).0;
+    let signature = SshMessage::default().bytes(HOST_KEY.as_bytes()).bytes(host.0.sign(&exchange).as_ref()).0;
+    let reply = SshMessage::new(KEX_ECDH_REPLY).bytes(&host_key).bytes(ours.as_ref()).bytes(&signature).0;
 
     let connection = connection.unwrap_or(&exchange);
     let derive = |label: u8| -> io::Result<KeyBytes> {
@@ -148,7 +151,7 @@ mod tests {
         let offer = offer().unwrap();
         assert!(!check_offer(&offer).unwrap());
         let other = |lists: [&str; 10], follows| {
-            let message = Message::new(KEXINIT).raw(&[0; 16]);
+            let message = SshMessage::new(KEXINIT).raw(&[0; 16]);
             let message = lists.iter().fold(message, |message, list| message.bytes(list.as_bytes()));
             check_offer(&message.flag(follows).u32(0).0)
         };

@@ -5,7 +5,7 @@ use std::io;
 use super::{
     cipher::PacketCipher,
     exchange::{self, Greetings, HostKey, KEX_ECDH_INIT, KEXINIT, NEWKEYS},
-    format::{Message, wrong},
+    format::{SshMessage, wrong},
     packets::{Incoming, Outgoing},
 };
 
@@ -86,7 +86,7 @@ impl Transport {
     /// Queues a `DISCONNECT` message for the client, with `error` as the reason.
     pub(super) fn disconnect(&mut self, error: &io::Error) -> io::Result<()> {
         let message =
-            Message::new(DISCONNECT).u32(PROTOCOL_ERROR).bytes(error.to_string().as_bytes()).bytes(b"");
+            SshMessage::new(DISCONNECT).u32(PROTOCOL_ERROR).bytes(error.to_string().as_bytes()).bytes(b"");
         self.outgoing.push(&message.0)
     }
 
@@ -125,7 +125,7 @@ mod tests {
         let mut client = Outgoing::new();
         client.bytes = b"SSH-2.0-test\r\n".to_vec();
         client.push(&exchange::offer().unwrap()).unwrap();
-        client.push(&Message::new(KEX_ECDH_INIT).bytes(&[9; 32]).0).unwrap();
+        client.push(&SshMessage::new(KEX_ECDH_INIT).bytes(&[9; 32]).0).unwrap();
         client.push(&[NEWKEYS]).unwrap();
         client.bytes
     }
@@ -139,7 +139,7 @@ mod tests {
         let mut hasty = Transport::new().unwrap();
         let mut client = Outgoing::new();
         client.bytes = b"SSH-2.0-test\r\n".to_vec();
-        client.push(&Message::new(90).bytes(b"session").0).unwrap();
+        client.push(&SshMessage::new(90).bytes(b"session").0).unwrap();
         hasty.incoming.push(&client.bytes);
         assert!(hasty.next().is_err());
     }
