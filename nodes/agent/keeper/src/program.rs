@@ -28,6 +28,7 @@ pub(super) fn resolve(request: &StartRequest) -> Result<PathBuf, CommandStartErr
     if name.contains('/') {
         return Ok(PathBuf::from(name));
     }
+    // The `which` crate would take `~` for the keeper's home, which is not that of the request's user.
     let path = request.env.get(env_vars::PATH).unwrap_or(DEFAULT_PATH);
     let found = path
         .split(':')

@@ -13,7 +13,7 @@ use std::io::{self, Write};
 use std::path::{Component, Path, PathBuf};
 use std::thread;
 use std::time::Duration;
-use tidegate_client::{Client, new_key};
+use tidegate_client::Client;
 use tidegate_console::error::CliError;
 use tidegate_console::global_options::GlobalOptions;
 use tidegate_console::output::{OutputFormat, note};
@@ -50,12 +50,11 @@ impl TensorBoardArgs {
         self.runs.iter_mut().try_for_each(|name| resolve_tracked_name(&client, name, NameUse::Read))?;
         self.runs.sort();
         self.runs.dedup();
-        let folder = std::env::temp_dir().join(format!("tidegate-tensorboard-{}", new_key()));
-        tidegate_os::permissions::build_private_directory()
-            .create(&folder)
-            .with_context(|| format!("cannot make {}", folder.display()))?;
+        let temporary = tidegate_os::permissions::create_temporary_directory("tidegate-tensorboard-")
+            .context("cannot make a temporary folder")?;
+        let folder = temporary.path().to_owned();
         let shown = self.follow(&client, &folder).and_then(|()| Ok(self.show(&program, &folder)?));
-        if let Err(error) = fs::remove_dir_all(&folder) {
+        if let Err(error) = temporary.close() {
             note(format_args!("cannot delete {}: {error}", folder.display()));
         }
         shown

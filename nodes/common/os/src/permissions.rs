@@ -26,6 +26,17 @@ pub fn build_private_directory() -> DirBuilder {
     builder
 }
 
+/// Creates a temporary directory that only its owner can enter.
+///
+/// # Errors
+/// If the system's directory for temporary files cannot be written.
+pub fn create_temporary_directory(prefix: &str) -> std::io::Result<tempfile::TempDir> {
+    let mut builder = tempfile::Builder::new();
+    #[cfg(unix)]
+    builder.permissions(PermissionsExt::from_mode(0o700));
+    builder.prefix(prefix).tempdir()
+}
+
 /// Returns `true` if the file at `path` is to be executable on the nodes.
 #[cfg(unix)]
 pub fn is_marked_executable(_path: &Path, metadata: &Metadata) -> bool {

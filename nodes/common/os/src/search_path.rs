@@ -18,6 +18,11 @@ pub fn find_program(names: &[&str]) -> Option<PathBuf> {
     names.iter().find_map(|name| which::which(name).ok())
 }
 
+/// Finds the program `name` as a shell would, whose `PATH` is `path` and whose working directory is `folder`.
+pub fn find_program_in(name: &str, path: &str, folder: &Path) -> Option<PathBuf> {
+    which::which_in(name, Some(path), folder).ok()
+}
+
 /// Lists all programs called `name` in the `PATH` of this process.
 pub fn list_programs(name: &str) -> Vec<PathBuf> {
     which::which_all(name).into_iter().flatten().collect()

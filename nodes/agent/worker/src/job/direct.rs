@@ -5,7 +5,7 @@
 
 use std::path::Path;
 
-use tidegate_os::search_path::is_executable;
+use tidegate_os::search_path::find_program_in;
 
 use super::loader;
 
@@ -125,11 +125,9 @@ pub(super) fn can_start(program: &str, path: &str, folder: &Path) -> bool {
     if program.contains('/') {
         return loader::works(&folder.join(program));
     }
-    let mut places =
-        path.split(':').filter(|place| place.starts_with('/')).map(|place| Path::new(place).join(program));
     // Leave the lookup to a shell if `PATH` has a relative or empty entry.
-    !path.split(':').any(|place| !place.starts_with('/'))
-        && places.find(|place| is_executable(place)).is_some_and(|place| loader::works(&place))
+    path.split(':').all(|place| place.starts_with('/'))
+        && find_program_in(program, path, folder).is_some_and(|place| loader::works(&place))
 }
 
 #[cfg(test)]

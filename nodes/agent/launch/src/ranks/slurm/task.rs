@@ -7,6 +7,7 @@ use futures_util::FutureExt;
 use rustix::process::{Signal, kill_current_process_group};
 use serde::{Deserialize, Serialize};
 use tidegate_os::env_vars::{CUDA_VISIBLE_DEVICES, HIP_VISIBLE_DEVICES, PWD, ROCR_VISIBLE_DEVICES};
+use tidegate_os::search_path::find_program_in;
 use tokio::{
     io::{AsyncRead, AsyncReadExt, AsyncWriteExt},
     net::TcpStream,
@@ -138,8 +139,7 @@ fn start(job: &SlurmAllocation, task: &StepTask) -> io::Result<Child> {
         let program = args.next().unwrap_or_default();
         // Like Slurm, fall back to the working directory if the program is not in `PATH`.
         let path = variables.get(tidegate_os::env_vars::PATH).map_or("", String::as_str);
-        let is_found =
-            program.contains('/') || path.split(':').any(|folder| Path::new(folder).join(&program).is_file());
+        let is_found = program.contains('/') || find_program_in(&program, path, Path::new(".")).is_some();
         Command::new(if is_found { program } else { format!("./{program}") })
     };
     if task.is_mpi {
