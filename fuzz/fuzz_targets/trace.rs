@@ -16,7 +16,7 @@ fuzz_target!(|bytes: &[u8]| {
             Err(error) => assert!(error.to_string().len() < 2000, "an error must not quote long text"),
         }
     }
-    if let Ok(traces) = read_spot(bytes) {
+    if let Ok(traces) = read_spot(bytes, None) {
         for series in traces.available.values().chain(traces.prices.values()) {
             assert!(series.steps().iter().all(|step| step.from < step.until));
             assert!(series.steps().is_sorted_by_key(|step| step.from));

@@ -10,6 +10,7 @@ use tidegate_planner::scenario::ScenarioError;
 use tidegate_planner::study::StudyError;
 use tidegate_planner::workload::TraceError;
 use tidegate_planner::workload::generate::GeneratorError;
+use tidegate_planner::workload::trace::UnknownEncoding;
 use tidegate_provider::UnknownVmSize;
 use tidegate_spec::SpecError;
 
@@ -31,6 +32,8 @@ pub enum PlanError {
 
     #[error("{}: {error}", .path.display())]
     Trace { path: PathBuf, error: Box<TraceError> },
+    #[error(transparent)]
+    Encoding(#[from] UnknownEncoding),
     #[error("{}: the trace has no job that can be used", .0.display())]
     EmptyTrace(PathBuf),
     #[error("{} has {count} series; name one with `series`: {examples}", .path.display())]

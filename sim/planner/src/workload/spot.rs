@@ -82,13 +82,20 @@ pub(crate) fn is_header(header: &Header) -> bool {
 }
 
 /// Reads a trace in the form of SkyPilot's `spot-traces` (JSON), or a table with the columns `trace`, `start_s`, `end_s`, and
-/// `available` or `usd_per_h`. Both may be gzipped.
-pub fn read_spot(reader: impl BufRead) -> Result<SpotTraces, TraceError> {
-    let text = text::decode(reader, None)?;
+/// `available` or `usd_per_h`. Both may be gzipped. A file without a byte order mark is in `encoding`, by default UTF-8.
+pub fn read_spot(
+    reader: impl BufRead,
+    encoding: Option<text::TraceEncoding>,
+) -> Result<SpotTraces, TraceError> {
+    let text = text::decode(reader, encoding)?;
     if text.begins_as_json() {
         return read_ticks(text.reader());
     }
-    let table = Table::open(Lines::new(text.reader()), &is_header).map_err(|error| TraceError {
+
+    // Read the first lines here, so that invalid bytes in them are not reported as wrong columns.
+    let mut lines = Lines::new(text.reader());
+    lines.look()?;
+    let table = Table::open(lines, &is_header).map_err(|error| TraceError {
         problem:
             "a trace of spot VMs has the columns `trace`, `start_s`, `end_s`, and `available` or `usd_per_h`"
                 .into(),
@@ -218,7 +225,7 @@ mod tests {
     fn a_spot_table_yields_one_series_per_trace() {
         let text =
             "trace,start_s,end_s,available\na,0,10,1\nb,0,5,0\na,10,30,1\na,40,50,0\na,45,60,1\na,9,9,1\n";
-        let traces = read_spot(text.as_bytes()).unwrap();
+        let traces = read_spot(text.as_bytes(), None).unwrap();
         let a = &traces.available["a"];
         assert_eq!(a.steps(), [step(0, 30, 1), step(40, 50, 0)]);
         assert_eq!(
@@ -234,7 +241,7 @@ mod tests {
     fn spot_trace_ticks_are_converted_to_steps() {
         let text =
             r#"{"metadata": {"gap_seconds": 300}, "data": [0, 16, 16], "prices": [1.2754, 1.2754, 1.3]}"#;
-        let traces = read_spot(text.as_bytes()).unwrap();
+        let traces = read_spot(text.as_bytes(), None).unwrap();
         assert_eq!(traces.available[""].steps(), [step(0, 300, 0), step(300, 900, 16)]);
         assert_eq!(traces.prices[""].steps(), [step(0, 600, 1_275_400), step(600, 900, 1_300_000)]);
         assert_eq!(traces.rows.total(), 3);
@@ -242,7 +249,7 @@ mod tests {
 
     #[test]
     fn a_job_table_is_refused_as_a_spot_trace() {
-        let error = read_spot(&b"job_id,submit_s,procs,run_s\n0,0,1,5\n"[..]).unwrap_err();
+        let error = read_spot(&b"job_id,submit_s,procs,run_s\n0,0,1,5\n"[..], None).unwrap_err();
         assert!(error.to_string().starts_with("line 1: a trace of spot VMs has the columns"), "{error}");
     }
 }

@@ -50,7 +50,7 @@ mod soak {
                 let saved = Some(WallMicros(1_800_000_000_000_000));
                 let options =
                     TraceOptions { dates: Some(DateOrder::DayFirst), saved, ..TraceOptions::default() };
-                let _spot = read_spot(&damaged[..]);
+                let _spot = read_spot(&damaged[..], None);
                 match read(&damaged[..], &options) {
                     Ok(workload) => {
                         read_well += 1;

@@ -103,7 +103,7 @@ fn tiresias_has_its_60_jobs() {
 #[test]
 fn the_spot_traces_have_their_34_series() {
     let Some(file) = open("spot/spot_availability.csv.gz") else { return };
-    let available = read_spot(file).expect("availability");
+    let available = read_spot(file, None).expect("availability");
     assert_eq!((available.rows.used, available.rows.total(), available.available.len()), (9_273, 9_273, 34));
     let one = &available.available["availability/1-node/aws-02-15-2023/us-east-1a_v100_1"];
     // The index of the traces lists 253 periods of availability, which cover 0.1667 of the time.
@@ -113,6 +113,6 @@ fn the_spot_traces_have_their_34_series() {
     let part = up.iter().sum::<u64>() as f64 / one.end().0 as f64;
     assert!((part - 0.1667).abs() < 0.000_1, "{part}");
     let Some(file) = open("spot/spot_price.csv.gz") else { return };
-    let prices = read_spot(file).expect("prices");
+    let prices = read_spot(file, None).expect("prices");
     assert_eq!((prices.rows.used, prices.rows.total(), prices.prices.len()), (73, 73, 6));
 }

@@ -7,8 +7,8 @@ use std::path::Path;
 use tidegate_planner::scenario::{
     Evictions, HazardPhase, PlannedPool, PlannedZone, Spread, StockOuts, TraceStep,
 };
-use tidegate_planner::workload::read_spot;
 use tidegate_planner::workload::spot::Series;
+use tidegate_planner::workload::{TraceEncoding, read_spot};
 use tidegate_scheduler::time::Millis;
 use tidegate_spec::{PlanEvictions, PlanMarket, PlanSpec, PlanStockOuts};
 
@@ -55,8 +55,9 @@ fn read(reason: &PlanEvictions, folder: &Path) -> Result<Evictions, PlanError> {
         PlanEvictions::Shock { name, every, percent } => {
             Evictions::Shocks { name: name.clone(), every: Millis(*every), percent: *percent }
         }
-        PlanEvictions::Trace { path, series, times, begins } => {
-            let series = read_series(&folder.join(path), series.as_deref())?;
+        PlanEvictions::Trace { path, series, encoding, times, begins } => {
+            let encoding = encoding.as_deref().map(str::parse::<TraceEncoding>).transpose()?;
+            let series = read_series(&folder.join(path), series.as_deref(), encoding)?;
             Evictions::Trace {
                 steps: steps(&series),
                 length: Millis(series.end().0 / 1000),
@@ -68,9 +69,13 @@ fn read(reason: &PlanEvictions, folder: &Path) -> Result<Evictions, PlanError> {
 }
 
 /// Reads the availability series `name` from the trace at `path`, or the file's only series if `name` is `None`.
-fn read_series(path: &Path, name: Option<&str>) -> Result<Series, PlanError> {
+fn read_series(
+    path: &Path,
+    name: Option<&str>,
+    encoding: Option<TraceEncoding>,
+) -> Result<Series, PlanError> {
     let file = File::open(path).map_err(|error| PlanError::Read { path: path.to_owned(), error })?;
-    let traces = read_spot(BufReader::new(file))
+    let traces = read_spot(BufReader::new(file), encoding)
         .map_err(|error| PlanError::Trace { path: path.to_owned(), error: Box::new(error) })?;
     let mut series = traces.available;
     let found = match name {

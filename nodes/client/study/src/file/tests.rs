@@ -22,6 +22,24 @@ fn read_with(from: &str, to: &str) -> Result<ReadFile, String> {
 }
 
 #[test]
+fn a_spot_trace_in_another_encoding_is_refused_until_it_is_named() {
+    let trace = tempfile::NamedTempFile::new().unwrap();
+    std::fs::write(&trace, b"trace,start_s,end_s,available\nZ\xfcrich,0,60,1\nBern,0,60,0\n").unwrap();
+    let read = |more: &str| {
+        let evictions =
+            format!("evictions: {{trace: '{}', series: Z\u{fc}rich{more}}}", trace.path().display());
+        read_with("max_instances: 8", &format!("max_instances: 8\n    {evictions}")).map(drop)
+    };
+
+    assert_eq!(read(", encoding: windows-1252"), Ok(()));
+    for (more, remedy) in [("", "`encoding` beside `trace`"), (", encoding: swiss", "`swiss` is no encoding")]
+    {
+        let refusal = read(more).unwrap_err();
+        assert!(refusal.contains(remedy), "{refusal}");
+    }
+}
+
+#[test]
 fn invalid_scenario_files_are_refused_with_the_line_and_a_remedy() {
     let pool = "max_instances: 8";
     let trace = "trace: jobs.csv";

@@ -49,6 +49,8 @@ pub enum PlanEvictions {
         path: String,
         /// The name of the series in the trace. `None` means its only series.
         series: Option<String>,
+        /// The name of the file's encoding, if it is not UTF-8.
+        encoding: Option<String>,
         /// The number of VMs that each VM of the trace represents.
         times: u32,
         begins: Option<u64>,
@@ -61,7 +63,8 @@ const RATE: MapSchema = MapSchema { known: &["rate"], read_only: &[] };
 const BY_AGE: MapSchema = MapSchema { known: &["by_age"], read_only: &[] };
 const PHASE: MapSchema = MapSchema { known: &["from", "rate"], read_only: &[] };
 const SHOCK: MapSchema = MapSchema { known: &["shock", "every", "percent"], read_only: &[] };
-const TRACE: MapSchema = MapSchema { known: &["trace", "series", "times", "begins"], read_only: &[] };
+const TRACE: MapSchema =
+    MapSchema { known: &["trace", "series", "encoding", "times", "begins"], read_only: &[] };
 
 impl PlanMarket {
     pub(super) fn read(fields: &Fields<'_>) -> Result<PlanMarket, SpecError> {
@@ -136,6 +139,7 @@ impl PlanEvictions {
             Ok(PlanEvictions::Trace {
                 path: fields.required("trace")?.name("the path of a trace of spot VMs")?,
                 series: fields.text("series")?,
+                encoding: fields.text("encoding")?,
                 times: fields.read("times", |field| field.count(1))?.unwrap_or(1),
                 begins: fields.read("begins", millis)?,
             })

@@ -43,7 +43,10 @@ impl FromStr for TraceEncoding {
 
 /// The error of a read that meets bytes which are invalid in this encoding.
 #[derive(Debug, thiserror::Error)]
-#[error("the text is not {0}; save the file as UTF-8, or name its encoding, as in `--encoding windows-1252`")]
+#[error(
+    "the text is not {0}; save the file as UTF-8, or name its encoding, as in `--encoding windows-1252` or, in a \
+     scenario file, with `encoding` beside `trace`"
+)]
 pub(super) struct InvalidBytes(&'static str);
 
 /// A reader that converts to UTF-8. It yields all text before an invalid byte and then fails, where `encoding_rs_io`

@@ -37,7 +37,7 @@ fn compare(evictions: Evictions, stock_outs: Option<StockOuts>, length: Millis) 
 fn elastic_jobs_do_no_less_work_than_fixed_jobs_on_the_spot_traces() {
     let name = "data/spot/spot_availability.csv.gz";
     let Some(path) = tidegate_skip::find_shared_folder("elastic", name) else { return };
-    let traces = read_spot(BufReader::new(File::open(path).unwrap())).unwrap();
+    let traces = read_spot(BufReader::new(File::open(path).unwrap()), None).unwrap();
     for zone in ["us-east-2b", "us-west-2a", "us-west-2c"] {
         let series = &traces.available[&*format!("availability/16-node/aws-08-27-2023/{zone}_v100_1")];
         let step =
