@@ -18,7 +18,7 @@ use crate::plan::pass::PlanInput;
 use crate::plan::placement::running_limit::RunningLimit;
 use crate::plan::scaling::coming_room::ComingRoom;
 use crate::plan::scaling::node_request::NodeRequest;
-use crate::plan::scaling::scale::{min_nodes, must_probe};
+use crate::plan::scaling::scale::min_nodes;
 use crate::resources::{Resources, Tier};
 use crate::state::pools::Pool;
 use crate::state::runs::Run;
@@ -398,13 +398,11 @@ impl<'a, 'p> QueueServer<'a, 'p> {
         for (offer, (id, pool, _)) in self.market.pools.clone() {
             let is_kept =
                 self.market.view(offer).is_some_and(|view| self.market.is_kept(&view, Millis::NEVER));
-            let nodes = self.wanted.get(&offer).copied().unwrap_or(0);
-            let takes_probe = nodes > 0 && must_probe(self.input.state, id, pool);
-            if self.left_pools.contains(&id) || (is_kept && !self.gang_pools.contains(&id)) || takes_probe {
+            if self.left_pools.contains(&id) || (is_kept && !self.gang_pools.contains(&id)) {
                 self.pass.requests.retain(|request| request.pool != id);
             }
 
-            if nodes > 0 {
+            if let Some(&nodes) = self.wanted.get(&offer).filter(|nodes| **nodes > 0) {
                 let own = self.nodes.pool(id);
                 let plain = NodeRequest::new(self.input, id, pool, own.map_or(0, PoolNodes::serving), own);
                 self.pass.requests.push(NodeRequest { nodes, unclaimed: nodes, ..plain });

@@ -16,6 +16,8 @@ use crate::index::Index;
 use crate::mutants::{self, Mutant};
 use crate::plan::pass::{DrainMode, Plan, PlanInput};
 use crate::plan::scaling::node_request::NodeRequest;
+use crate::plan::scaling::scale::must_probe;
+use crate::state::State;
 use crate::state::quota::{Account, Now, Quota};
 use std::collections::{BTreeMap, BTreeSet};
 use taken_nodes::NodesTakenInPass;
@@ -29,6 +31,7 @@ pub(crate) fn grant(
     plan: &mut Plan,
 ) -> Quota {
     requests.retain(|request| request.nodes > 0);
+    keep_one_probe(input.state, &mut requests);
     if mutants::is(Mutant::IgnoreQuota) {
         for request in &requests {
             request_nodes(input, request, request.nodes, plan);
@@ -75,6 +78,15 @@ pub(crate) fn grant(
 
     grants.cancel_drains(plan);
     grants.quota
+}
+
+/// Drops all but the first request of a pool that must probe. Several stages may each have asked for its one node.
+fn keep_one_probe(state: &State, requests: &mut Vec<NodeRequest>) {
+    let mut probing = BTreeSet::new();
+    requests.retain(|request| {
+        let is_probe = state.pool(request.pool).is_some_and(|pool| must_probe(state, request.pool, pool));
+        !is_probe || probing.insert(request.pool)
+    });
 }
 
 struct QuotaGrants<'a> {
