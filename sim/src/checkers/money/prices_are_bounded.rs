@@ -5,6 +5,7 @@ use crate::checkers::placement::steady_pool::list_starts;
 use crate::checkers::{AppliedEntry, Checker};
 use crate::coverage::{Coverage, Mark};
 use crate::naive::capacity::hosted;
+use crate::naive::elastic::count_missing_members;
 use crate::naive::offers::{count_returning, find_asked_tier, find_cheapest, is_serverless, list_takers};
 use crate::naive::runs::startable;
 use tidegate_scheduler::State;
@@ -63,6 +64,8 @@ impl Checker for PricesAreBounded {
                 && let Some(pool) = state.pool(*id).filter(|pool| pool.offer.is_some())
                 && !is_affordable(state, *id, pool)
                 && !is_for_guest(at, *id)
+                // An elastic run grows on the size that it has.
+                && count_missing_members(state, *id) == 0
                 && !is_for_savings(at, *id, pool)
             {
                 problems.push(format!(

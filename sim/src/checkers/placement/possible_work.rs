@@ -260,9 +260,15 @@ fn scan_queue(state: &State, id: PoolId, pool: &Pool, context: &ScanContext<'_>)
         return None;
     }
     let coming = nodes(state, id).filter(|(_, node)| node.is_coming()).count() as u64;
-    // Without backfill, runs behind a waiting gang have no use for nodes.
-    let is_behind_gang =
-        pool.settings.policy.backfill == Backfill::None && blocked.iter().any(|one| runs::is_gang(one.run));
+    let certain = u64::from(runs::count_certain_nodes(state, id, now));
+    let count_missing = |run: &Run| count_missing_nodes(pool, &constraints, run, &list_places(run));
+
+    // Without backfill, runs behind a waiting gang have no use for nodes. With it, a gang that must also wait for busy
+    // nodes may reserve all that the pool can get.
+    let is_behind_gang = blocked.iter().filter(|one| runs::is_gang(one.run)).any(|gang| {
+        pool.settings.policy.backfill == Backfill::None
+            || count_missing(gang.run).is_some_and(|missing| missing > certain + coming)
+    });
     if !is_constrained(state, id)
         && !is_behind_gang
         && let Some(run) = overflows(state, id, pool, coming)
@@ -273,9 +279,7 @@ fn scan_queue(state: &State, id: PoolId, pool: &Pool, context: &ScanContext<'_>)
     // A gang that failed to get all its nodes backs off before it requests them again.
     let first = find_first(&queue)
         .filter(|first| first.run.gang_at() <= now && (queue.len() == 1 || !constraints.has_owners()))?;
-    let missing = count_missing_nodes(pool, &constraints, first.run, &list_places(first.run))?;
-    let is_possible =
-        (1..=runs::count_certain_nodes(state, id, now).into()).contains(&missing.saturating_sub(coming));
+    let is_possible = (1..=certain).contains(&count_missing(first.run)?.saturating_sub(coming));
     is_possible.then_some(Admissible::Complete(first.id))
 }
 

@@ -46,6 +46,21 @@ fn brings_more(pool: &PoolSettings, max_held: i64, stays: &NaiveQuota, goes: &Na
     binds(family, family_then, all_then) || binds(all, all_then, family_then)
 }
 
+/// Returns `true` if `pool` gains from `node` once `max_held` vCPUs are held for the node's own team, which may put that team
+/// beyond what it never lends. The `ledgers` are those with and without the node.
+fn brings_more_if_held(
+    state: &State,
+    (node, pool): (NodeId, &PoolSettings),
+    max_held: i64,
+    mut ledgers: [NaiveQuota; 2],
+) -> bool {
+    let Some(giver) = state.node(node).and_then(|node| state.pool(node.pool)) else { return false };
+    for ledger in &mut ledgers {
+        ledger.add_vcpu(&giver.settings, u32::try_from(max_held).unwrap_or(u32::MAX));
+    }
+    brings_more(pool, 0, &ledgers[0], &ledgers[1])
+}
+
 /// Returns how many vCPUs may be held for other pools than `to`, while nodes with `on_its_way` vCPUs leave.
 ///
 /// The leaving nodes may cover only a part of another pool's node. The free quota for the rest of it is then held too.
@@ -83,20 +98,12 @@ fn judge(state: &State, to: PoolId, taken: &TakenNodes, others: &OtherNodes) -> 
     let is_needed = |node: &NodeId, among: &BTreeSet<NodeId>| {
         let mut others = among.clone();
         others.remove(node);
-        let mut ledgers = [without(&others), without(among)];
+        let [with, without] = [without(&others), without(among)];
         if exact {
-            return nodes(&ledgers[0]) < nodes(&ledgers[1]);
+            return nodes(&with) < nodes(&without);
         }
-        if brings_more(pool, max_held, &ledgers[0], &ledgers[1]) {
-            return true;
-        }
-
-        // If the quota is held for the node's own team, that team may go beyond what it never lends.
-        let Some(giver) = state.node(*node).and_then(|node| state.pool(node.pool)) else { return false };
-        for ledger in &mut ledgers {
-            ledger.add_vcpu(&giver.settings, u32::try_from(max_held).unwrap_or(u32::MAX));
-        }
-        brings_more(pool, 0, &ledgers[0], &ledgers[1])
+        brings_more(pool, max_held, &with, &without)
+            || brings_more_if_held(state, (*node, pool), max_held, [with, without])
     };
     // Reclaimed quota is available immediately, so a drained node does not make a reclaimed node unnecessary.
     let reclaimed = &taken.nodes - &taken.fair_share;
@@ -105,9 +112,22 @@ fn judge(state: &State, to: PoolId, taken: &TakenNodes, others: &OtherNodes) -> 
             return Err(format!("{node} is taken for nothing"));
         }
     }
+    check_shares(state, (to, pool), taken, &stays, on_its_way)
+}
+
+/// Checks that each donor of a fair-share drain keeps its share. Nodes with `on_its_way` vCPUs leave anyway.
+fn check_shares(
+    state: &State,
+    (to, pool): (PoolId, &PoolSettings),
+    taken: &TakenNodes,
+    stays: &dyn Fn(&NodeId) -> bool,
+    on_its_way: i64,
+) -> Result<(), String> {
+    let vcpu = i64::from(pool.size.capacity.vcpu);
     let counts = |id: NodeId| stays(&id) && !taken.nodes.contains(&id);
     // Free quota and the quota of leaving nodes may be held for the donor, and then count towards its share.
-    let held = if on_its_way > 0 { without(&BTreeSet::new()).available(pool).max(on_its_way) } else { 0 };
+    let free = NaiveQuota::of(state, |id| stays(&id)).available(pool);
+    let held = if on_its_way > 0 { free.max(on_its_way) } else { 0 };
     // An idle node in a pool without waiting runs does not count towards any share.
     let is_idle = |id: &NodeId| {
         let node = state.node(*id);
