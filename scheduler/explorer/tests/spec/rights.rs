@@ -245,7 +245,7 @@ impl TinyCluster {
     }
 
     /// Returns whether every other team keeps its guarantee. A unit cannot stop in part, so an owner that reclaims may
-    /// take one unit or member more than a team has borrowed.
+    /// take one member, or one unit at its minimum, more than a team has borrowed.
     pub(super) fn respects_guarantees(
         &self,
         ways: &[GivingWay<'_>],
@@ -268,7 +268,7 @@ impl TinyCluster {
                 }
                 lost += (way.unit.size() - way.restart_size) * per_member;
                 largest = largest.max(if way.restart_size == 0 {
-                    way.unit.size() * per_member
+                    way.unit.size().min(self.job(way.unit.run).min_size) * per_member
                 } else {
                     per_member
                 });

@@ -145,16 +145,22 @@ impl<'a> Guarantees<'a> {
     pub(super) fn find_losses(&self, unit: &StopUnit<'_>, kept: usize) -> TeamLosses<'a> {
         let mut losses = TeamLosses::default();
         let step = unit.run.elastic().map_or(1, |elastic| elastic.settings.step.into());
+        let min_size = unit.run.elastic().map_or(usize::MAX, |elastic| elastic.min as usize);
 
-        for member in unit.list_attempts().skip(kept) {
+        for (rank, member) in unit.list_attempts().enumerate().skip(kept) {
             let Some(OwnedUse { account, amount, nominal, used }) = self.find_owned_use(member) else {
                 continue;
             };
             let loss = losses.0.entry(account).or_default();
             loss.amount += amount;
 
-            // A unit stops as a whole, but shrinks step by step.
-            loss.largest = if kept == 0 { loss.amount } else { loss.amount.min(amount * step) };
+            // A unit shrinks step by step, and only its minimum stops as a whole. Otherwise the members that an elastic run
+            // borrows would expose those that its guarantee covers, and two such runs would stop each other in turn.
+            if kept > 0 {
+                loss.largest = loss.amount.min(amount * step);
+            } else if rank < min_size {
+                loss.largest = loss.amount;
+            }
             loss.borrowed = used.saturating_sub(nominal);
         }
         losses
