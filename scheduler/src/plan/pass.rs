@@ -134,6 +134,23 @@ impl Plan {
         })
     }
 
+    /// Lists the nodes on which the claims of `state` and of this pass keep places.
+    pub(super) fn list_claimed_nodes(&self, state: &State) -> BTreeSet<NodeId> {
+        let mut places = Vec::new();
+        for command in &self.commands {
+            match command {
+                PlanCommand::Rearrange(decision) => {
+                    places.extend(decision.claims.iter().flat_map(|(_, claimed)| claimed))
+                }
+                PlanCommand::Relocate(relocation) => places.extend(&relocation.places),
+                _ => {}
+            }
+        }
+
+        let stored = state.claims().flat_map(|(_, claim)| &claim.nodes).map(|(node, _)| *node);
+        stored.chain(places.into_iter().map(|place: &Place| place.node)).collect()
+    }
+
     /// Stores a claim on `places` of `pool` for a run that has moved there, or on new nodes if there are no places.
     pub(super) fn claim_start(&mut self, state: &State, run: RunId, pool: PoolId, places: Vec<Place>) {
         if state.version() >= version::PREPAID_CLAIMS {

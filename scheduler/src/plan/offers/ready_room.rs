@@ -21,17 +21,10 @@ const NODES_TRIED: usize = 8;
 pub(super) fn list_taken_nodes(input: &PlanInput<'_>, plan: &Plan) -> BTreeSet<NodeId> {
     let state = input.state;
     let mut taken = input.silent | &plan.over_quota;
-    taken.extend(state.claims().flat_map(|(_, claim)| &claim.nodes).map(|(node, _)| *node));
-
+    taken.extend(plan.list_claimed_nodes(state));
     for command in &plan.commands {
-        match command {
-            PlanCommand::ReleaseNode { node, .. } | PlanCommand::GiveWay { node, .. } => {
-                taken.insert(*node);
-            }
-            PlanCommand::Relocate(relocation) => {
-                taken.extend(relocation.places.iter().map(|place| place.node))
-            }
-            _ => {}
+        if let PlanCommand::ReleaseNode { node, .. } | PlanCommand::GiveWay { node, .. } = command {
+            taken.insert(*node);
         }
     }
 

@@ -115,6 +115,7 @@ impl FairShareDrain {
             request,
             now: self.now,
             projected,
+            claimed: plan.list_claimed_nodes(input.state),
             taken: Vec::new(),
             changed: false,
         };
@@ -205,6 +206,8 @@ struct DrainSearch<'a> {
     request: &'a NodeRequest,
     now: Now,
     projected: &'a mut ProjectedQuota,
+    /// The nodes that stay, because a run has been promised its start there.
+    claimed: BTreeSet<NodeId>,
     taken: Vec<NodeId>,
     /// Whether any node was taken, even if it was put back.
     changed: bool,
@@ -302,6 +305,10 @@ impl<'a> DrainSearch<'a> {
         self.projected.later.room(&self.request.account, self.request.batch_vcpu(), self.now) > 0
     }
 
+    fn may_take(&self, node: NodeId) -> bool {
+        !self.projected.gone.contains(&node) && !self.claimed.contains(&node)
+    }
+
     fn take(&mut self, node: NodeId, pool: &Pool) {
         let is_new = self.projected.gone.insert(node);
         debug_assert!(is_new, "{node} is taken twice in one pass");
@@ -325,7 +332,7 @@ impl<'a> DrainSearch<'a> {
     fn spare_node(&mut self, donor: &DonorPool, pool: &Pool) -> Option<NodeId> {
         if donor.idle > 0 {
             let mut idle = self.index.pool_nodes(donor.pool.0)?.idle().map(|(_, node)| node);
-            return idle.find(|node| !self.projected.gone.contains(node));
+            return idle.find(|node| self.may_take(*node));
         }
 
         // Compare the shares as they would be without the busy node.
@@ -369,7 +376,7 @@ impl<'a> DrainSearch<'a> {
     /// Returns the busy node of the pool `id` that should be free first. If a drain in this pool took too long, another
     /// node is tried; the slow one is taken only if there is no other.
     fn next_node(&self, id: PoolId) -> Option<NodeId> {
-        let free = |node: &NodeId| !self.projected.gone.contains(node);
+        let free = |node: &NodeId| self.may_take(*node);
         // Skip idle nodes, which a pool with queued runs keeps for those runs.
         let works = |node| self.input.state.node(node).is_some_and(|node| !node.is_idle());
         let usable =
