@@ -21,6 +21,7 @@ use crate::ids::{NodeId, PoolId, RunId};
 use crate::index::{Index, PoolNodes, Queue};
 use crate::state::State;
 use crate::state::apply::{Changes, IndexUpdate};
+use crate::state::nodes::NodePhase;
 use crate::state::pools::Pool;
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -151,11 +152,25 @@ impl<'a> PlacementTrial<'a> {
         (nodes.len() as u64 == count).then_some(nodes)
     }
 
+    /// Lets the released nodes of `pool` go, as they usually do before a new one is ready. A reservation can then count on
+    /// their successors, and may keep later runs off the new nodes.
+    fn delete_released_nodes(&mut self, pool: PoolId) {
+        let is_released = |id: &NodeId| {
+            self.state.node(*id).is_some_and(|node| node.pool == pool && node.phase == NodePhase::Leaving)
+        };
+        let released = self.index.leaving_nodes().filter(is_released);
+        let reports = Vec::from_iter(released.map(|node| Command::Observed(Observation::NodeGone { node })));
+        if !reports.is_empty() {
+            self.apply_entry(reports);
+        }
+    }
+
     /// Rents `count` nodes for `pool`, and starts its runs. Returns `None` if the trial cannot tell what happens, as with
     /// more starts than a few passes make.
     pub(super) fn try_rental(&mut self, pool: PoolId, count: u64) -> Option<RentalOutcome> {
         let idle_before = self.list_idle_nodes(pool);
         self.rent(pool, count)?;
+        self.delete_released_nodes(pool);
         let started = self.settle(pool)?;
 
         let mut unused = &self.list_idle_nodes(pool) - &idle_before;

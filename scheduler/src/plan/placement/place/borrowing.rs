@@ -14,7 +14,7 @@ use crate::plan::growth::{GrowthChance, GrowthObstacle, find_growth_chance, find
 use crate::plan::pass::Plan;
 use crate::plan::placement::eligibility::Eligibility;
 use crate::plan::placement::gang;
-use crate::plan::placement::timeline::is_ending;
+use crate::plan::placement::timeline::{PoolTimeline, is_ending};
 use crate::plan::scaling::node_count::elements_per_node;
 use crate::plan::scenario::PoolScenario;
 use crate::plan::stopping::victims::StopUnit;
@@ -308,8 +308,14 @@ impl PoolPlacement<'_, '_> {
             return 0;
         }
 
+        let mut hosts = self.list_free_hosts(run);
+        if !self.timeline.bookings.is_empty() {
+            let demand = run.demand();
+            let booked = PoolTimeline::new(self.timeline.bookings.clone());
+            hosts = booked.narrow_hosts(self.view(), &Eligibility::new(id, &demand), &demand, &hosts);
+        }
+
         // Aim at the largest size that free capacity, new nodes, quota and the workspace's limit allow.
-        let hosts = self.list_free_hosts(run);
         let free = gang::members_that_fit(&hosts);
         let per_node = self.count_fits_on_new_node(run);
         let in_reach = free.saturating_add(supply.saturating_mul(per_node));
