@@ -6,7 +6,7 @@ use crate::checkers::{AppliedEntry, Checker};
 use crate::coverage::{Coverage, Mark};
 use crate::naive::capacity::hosted;
 use crate::naive::elastic::count_missing_members;
-use crate::naive::offers::{count_returning, find_asked_tier, find_cheapest, is_serverless, list_takers};
+use crate::naive::offers::{count_returning, find_asked_tier, find_cheapest, list_takers};
 use crate::naive::runs::startable;
 use tidegate_scheduler::State;
 use tidegate_scheduler::command::{Command, PlanCommand};
@@ -34,10 +34,11 @@ fn is_for_savings(at: &AppliedEntry<'_>, id: PoolId, pool: &Pool) -> bool {
     at.commands.iter().any(is_target) || count_returning(at.before, pool) > 0
 }
 
-/// Returns whether the entry moves a run without offers to `id`, as for its deadline. Such a run has no cheapest offer.
-fn is_for_guest(at: &AppliedEntry<'_>, id: PoolId) -> bool {
+/// Returns whether the entry moves a run to `id` that has no offer in its tier, as for a deadline.
+fn is_for_guest(at: &AppliedEntry<'_>, id: PoolId, tier: Tier) -> bool {
     at.commands.iter().any(|command| {
-        matches!(command, Command::Plan(PlanCommand::Move { run, pool }) if *pool == id && !is_serverless(at.before, *run))
+        let Command::Plan(PlanCommand::Move { run, pool }) = command else { return false };
+        *pool == id && find_cheapest(at.before, *run, tier).is_none()
     })
 }
 
@@ -63,7 +64,7 @@ impl Checker for PricesAreBounded {
             ) = command
                 && let Some(pool) = state.pool(*id).filter(|pool| pool.offer.is_some())
                 && !is_affordable(state, *id, pool)
-                && !is_for_guest(at, *id)
+                && !is_for_guest(at, *id, pool.settings.tier)
                 // An elastic run grows on the size that it has.
                 && count_missing_members(state, *id) == 0
                 && !is_for_savings(at, *id, pool)

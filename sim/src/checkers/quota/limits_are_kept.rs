@@ -11,15 +11,19 @@ use tidegate_scheduler::ids::{PoolId, RunId, WorkspaceId};
 
 #[derive(Default)]
 pub(crate) struct LimitsAreKept {
-    /// The runs whose claim is no younger than the last change of their workspace's limit.
+    /// The runs whose claim has slots from before the last change of their workspace's limit.
     outdated_claims: BTreeSet<RunId>,
 }
 
 impl LimitsAreKept {
     fn note_lowered_limits(&mut self, at: &AppliedEntry<'_>) {
-        for (id, _) in at.before.claims().chain(at.after.claims()) {
+        for (id, claim) in at.before.claims().chain(at.after.claims()) {
             let find_limit = |state: &State| state.workspace_of(state.run(id)?.workspace)?.limits.max_running;
-            if find_limit(at.before) != find_limit(at.after) {
+
+            // A run that restarts keeps its slots, also those that it got under an earlier limit.
+            let running = at.before.run(id).map_or(0, |run| runs::count_running(at.before, run.workspace));
+            let is_inherited = claim.is_restart && find_limit(at.before).is_some_and(|max| running > max);
+            if is_inherited || find_limit(at.before) != find_limit(at.after) {
                 self.outdated_claims.insert(id);
             }
         }

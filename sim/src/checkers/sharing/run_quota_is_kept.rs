@@ -58,7 +58,7 @@ fn find_excess(at: &AppliedEntry<'_>, starts: &[StartStep], coverage: &mut Cover
             continue;
         }
         with_claims.refund_claim(*id);
-        let is_prepaid = has_paid_claim(state, *id) && redeemed.insert(*id);
+        let is_prepaid = state.claim(*id).is_some() && redeemed.insert(*id);
         if !is_prepaid
             && let Some(meter) =
                 find_obstacle(&quota, &with_claims, *id, &|meter| meter.measure(*id, pool, &parts))
