@@ -36,6 +36,8 @@ pub(super) struct PlacementTrial<'a> {
     state: State,
     index: Index,
     over_quota: BTreeSet<NodeId>,
+    /// The pools in which the real pass has left starts to the next one.
+    unfinished: BTreeSet<PoolId>,
 }
 
 /// What becomes of the nodes that a pool rents in a trial.
@@ -64,8 +66,13 @@ impl<'a> PlacementTrial<'a> {
         is_included: &dyn Fn(usize) -> bool,
     ) -> PlacementTrial<'a> {
         let index = queues.with_nodes(input.state);
-        let mut trial =
-            PlacementTrial { input, state: input.state.fork(), index, over_quota: plan.over_quota.clone() };
+        let mut trial = PlacementTrial {
+            input,
+            state: input.state.fork(),
+            index,
+            over_quota: plan.over_quota.clone(),
+            unfinished: plan.unfinished.clone(),
+        };
 
         let included = plan.commands.iter().enumerate().filter(|(at, _)| is_included(*at));
         let planned = included.map(|(_, command)| Command::Plan(command.clone()));
@@ -130,11 +137,11 @@ impl<'a> PlacementTrial<'a> {
         }
     }
 
-    /// Lists the pools whose booting nodes will start runs that take quota or slots from those of other pools. Single runs
-    /// have no claim on them, so a decision is tried only after these pools have settled.
+    /// Lists the pools that are about to start runs which take quota or slots from those of other pools. Single runs have
+    /// no claim on them, so a decision is tried only after these pools have settled.
     pub(super) fn list_rival_pools(&self) -> Vec<PoolId> {
         let is_rival = |(id, pool): &(PoolId, &Pool)| {
-            has_coming_nodes(&self.index, *id)
+            (has_coming_nodes(&self.index, *id) || self.unfinished.contains(id))
                 && self.index.queue(*id).is_some()
                 && is_limited(&self.state, pool)
         };

@@ -32,12 +32,15 @@ pub struct PreemptionClaim {
     /// Whether the provider has refused a node of the pool for lack of stock or quota, while the run waited for new ones.
     #[serde(default)]
     pub is_refused: bool,
+    /// The run that was the newest when the claim was made, or 0 before machine version 8.
+    #[serde(default)]
+    pub newest_run: RunId,
 }
 
 impl PreemptionClaim {
-    pub(super) fn new(pool: PoolId, since: Millis, places: Vec<Place>) -> PreemptionClaim {
-        let nodes = count_by_node(&places);
-        PreemptionClaim { pool, since, nodes, places, is_restart: false, is_refused: false }
+    /// Returns whether the run `id`, which was queued at `queued`, was not waiting yet when the claim was made.
+    pub(crate) fn is_older_than(&self, id: RunId, queued: Millis) -> bool {
+        (queued, id) > (self.since, self.newest_run)
     }
 
     /// Returns whether the claim has no places yet, because its nodes are still being created.
@@ -61,6 +64,19 @@ impl PreemptionClaim {
 }
 
 impl State {
+    pub(super) fn build_claim(&self, pool: PoolId, places: Vec<Place>) -> PreemptionClaim {
+        let has_id = self.has_reached(migration::PREPAID_CLAIMS);
+        PreemptionClaim {
+            pool,
+            since: self.now,
+            nodes: count_by_node(&places),
+            places,
+            is_restart: false,
+            is_refused: false,
+            newest_run: if has_id { self.runs.newest() } else { RunId::default() },
+        }
+    }
+
     /// Returns whether a run can have a claim: it waits, or it is stopping in order to move or to be resized.
     pub fn may_claim(&self, run: &Run) -> bool {
         run.startable() > 0

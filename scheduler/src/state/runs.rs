@@ -468,6 +468,11 @@ fn index_prerequisites(runs: &PageMap<RunId, Run>) -> PageMap<(RunId, RunId), ()
 }
 
 impl Runs {
+    /// Returns the id of the run that was submitted last.
+    pub(super) fn newest(&self) -> RunId {
+        RunId(self.next)
+    }
+
     /// Returns the run with the id `run`, or `None` if it is not in the table.
     pub fn get(&self, run: RunId) -> Option<&Run> {
         self.by_id.get(&run)

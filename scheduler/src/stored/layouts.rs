@@ -97,6 +97,7 @@ layout!(PreemptionClaim always { pool, since, nodes } then {
     places if !places.is_empty(),
     is_restart if *is_restart,
     is_refused if *is_refused,
+    newest_run if newest_run.0 != 0,
 });
 
 layout!(PastAttempts always { failed_on, works_elsewhere, own_failures, counts } then {

@@ -518,9 +518,7 @@ impl<'a> Challenger<'a> {
         let claim = must_exist(state.claim(other))?;
         let run = must_exist(state.run(other))?;
 
-        // Within one millisecond, the ids tell which run was submitted first.
-        let is_newcomer = (self.run.queued, self.id) > (claim.since, other);
-        if !is_newcomer {
+        if !claim.is_older_than(self.id, self.run.queued) {
             return None;
         }
 

@@ -20,8 +20,7 @@ impl State {
             return None;
         }
 
-        let claim =
-            PreemptionClaim { nodes: nodes.to_vec(), ..PreemptionClaim::new(pool, self.now, Vec::new()) };
+        let claim = PreemptionClaim { nodes: nodes.to_vec(), ..self.build_claim(pool, Vec::new()) };
         self.claims.insert(id, claim);
         context.touch(IndexUpdate::Pool(pool));
         Some(())
@@ -41,7 +40,8 @@ impl State {
             return None;
         }
 
-        self.claims.insert(id, PreemptionClaim::new(pool, self.now, places.to_vec()));
+        let claim = self.build_claim(pool, places.to_vec());
+        self.claims.insert(id, claim);
         context.touch(IndexUpdate::Pool(pool));
         Some(())
     }

@@ -72,7 +72,7 @@ impl State {
             RelocationPurpose::Return => merged.remove(&element),
         };
 
-        let claim = PreemptionClaim::new(*to, self.now, places.clone());
+        let claim = self.build_claim(*to, places.clone());
         self.claims.insert(*id, PreemptionClaim { is_restart: true, ..claim });
         context.touch(IndexUpdate::Pool(*to));
         Some(())

@@ -43,7 +43,7 @@ impl State {
                 continue;
             }
             let pool = run.pool;
-            let claim = PreemptionClaim::new(pool, self.now, places.clone());
+            let claim = self.build_claim(pool, places.clone());
             self.claims.insert(*id, PreemptionClaim { is_restart, ..claim });
             context.touch(IndexUpdate::Pool(pool));
         }
