@@ -70,7 +70,7 @@ fn reason<'a>(
     }
     let pool = state.pool(run.pool)?;
     let constraints = NaiveConstraints::new(state, run.pool, pool, quota);
-    if constraints.is_limited(id, &NaiveDemand::of(run)) {
+    if constraints.is_limited(id, &find_charged_demand(state, id, run)) {
         return Some("the quota of runs forbids its start".into());
     }
     if let Some(why) = find_blocker(state, &constraints, (id, run), pool) {
@@ -84,6 +84,17 @@ fn reason<'a>(
     }
     let available = NaiveQuota::of(state, |_| true).available(&pool.settings);
     (available < i64::from(pool.capacity().vcpu)).then(|| format!("quota leaves it {available} vCPU"))
+}
+
+/// Returns the demand of a run as its quota counts it: members on distinct machines each occupy a GPU of their own.
+fn find_charged_demand(state: &State, id: RunId, run: &Run) -> NaiveDemand {
+    let mut demand = NaiveDemand::of(run);
+    if state.settings(id).is_some_and(|settings| settings.machines.is_distinct)
+        && let Need::Part(part) = &mut demand.need
+    {
+        part.gpu_milli = part.gpu_milli.next_multiple_of(1000);
+    }
+    demand
 }
 
 /// Returns the reason why `run` may never get all its nodes, or is blocked behind a gang that may not. The latter

@@ -3,7 +3,6 @@
 
 use super::capacity::open;
 use super::demand::{NaiveDemand, PassContext};
-use super::elastic::is_resizing;
 use super::restrictions::is_restricted;
 use super::run_quota::NaiveRunQuota;
 use super::runs::{self, is_gang, startable};
@@ -20,7 +19,7 @@ use tidegate_scheduler::state::runs::Run;
 pub(crate) struct NaiveRunningLimit {
     pub(crate) all: u32,
     kept: Option<GangReservation>,
-    /// False if the gang for which elements are held back may be one in a restricted pool, or one that is being resized.
+    /// False if claims hold slots, or if the gang for which elements are held back may be one in a restricted pool.
     pub(crate) is_exact: bool,
 }
 
@@ -65,9 +64,11 @@ impl NaiveRunningLimit {
                     && has_or_gets_nodes(state, run, context)
                     && state.pool(run.pool).is_some_and(is_allowed)
             };
-            is_exact =
-                !gangs.iter().filter(is_overdue).any(|(_, run)| is_restricted(state, run.pool, context.wall))
-                    && !state.claims().filter_map(|(id, _)| state.run(id)).any(|run| is_resizing(state, run));
+            is_exact = !gangs
+                .iter()
+                .filter(is_overdue)
+                .any(|(_, run)| is_restricted(state, run.pool, context.wall))
+                && !state.claims().filter_map(|(id, _)| state.run(id)).any(|run| run.workspace == workspace);
             let first = gangs.iter().filter(is_first).filter(is_overdue).filter(possible);
             first.min_by_key(|(id, run)| (Reverse(find_band(state, run)), run.queued, *id)).copied()
         });
