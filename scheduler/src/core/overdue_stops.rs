@@ -5,9 +5,8 @@
 
 use super::Core;
 use crate::ids::{Fence, NodeId};
-use crate::message::Phase;
+use crate::message::{Phase, StopCause};
 use crate::mutants::{self, Mutant};
-use crate::state::nodes::{Draining, NodePhase};
 use crate::time::Millis;
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -44,8 +43,7 @@ impl Core {
                 continue;
             }
             // A command may use all of an eviction's notice, after which the node is gone anyway.
-            let evicted = NodePhase::Draining { why: Draining::Evicted };
-            if self.state.node(attempt.node).is_some_and(|node| node.phase == evicted) {
+            if attempt.stopping == Some(StopCause::Evicted) {
                 continue;
             }
             let grace = self.state.run(attempt.slot.run).map_or(Millis(0), |run| run.grace);

@@ -8,7 +8,7 @@ use crate::naive::demand::NaiveDemand;
 use crate::naive::gpus::list_places;
 use crate::naive::node::NaiveFree;
 use crate::naive::quota::NaiveQuota;
-use crate::naive::run_quota::NaiveRunQuota;
+use crate::naive::run_quota::{NaiveRunQuota, find_part};
 use crate::naive::runs;
 use crate::world::SimulatedWorld;
 use tidegate_scheduler::State;
@@ -70,7 +70,9 @@ fn reason<'a>(
     }
     let pool = state.pool(run.pool)?;
     let constraints = NaiveConstraints::new(state, run.pool, pool, quota);
-    if constraints.is_limited(id, &find_charged_demand(state, id, run)) {
+    if constraints.is_limited(id, &NaiveDemand::of(run))
+        || occupies_too_many_gpus(state, quota, (id, run), pool)
+    {
         return Some("the quota of runs forbids its start".into());
     }
     if let Some(why) = find_blocker(state, &constraints, (id, run), pool) {
@@ -86,15 +88,19 @@ fn reason<'a>(
     (available < i64::from(pool.capacity().vcpu)).then(|| format!("quota leaves it {available} vCPU"))
 }
 
-/// Returns the demand of a run as its quota counts it: members on distinct machines each occupy a GPU of their own.
-fn find_charged_demand(state: &State, id: RunId, run: &Run) -> NaiveDemand {
-    let mut demand = NaiveDemand::of(run);
-    if state.settings(id).is_some_and(|settings| settings.machines.is_distinct)
-        && let Need::Part(part) = &mut demand.need
-    {
-        part.gpu_milli = part.gpu_milli.next_multiple_of(1000);
-    }
-    demand
+/// Returns whether a gang's members, which are on distinct machines and so share no GPU, would occupy more than its quota.
+fn occupies_too_many_gpus(
+    state: &State,
+    quota: &NaiveRunQuota<'_>,
+    (id, run): (RunId, &Run),
+    pool: &Pool,
+) -> bool {
+    let Need::Part(mut part) = run.need else { return false };
+    part.gpu_milli = part.gpu_milli.next_multiple_of(1000);
+
+    let allowed = quota.count_members_allowed(id, pool, find_part(state, pool, Need::Part(part), None));
+    state.settings(id).is_some_and(|settings| settings.machines.is_distinct)
+        && allowed < NaiveDemand::of(run).members.into()
 }
 
 /// Returns the reason why `run` may never get all its nodes, or is blocked behind a gang that may not. The latter
