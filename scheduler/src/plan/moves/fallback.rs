@@ -262,8 +262,10 @@ impl<'a, 'm> Mover<'a, 'm> {
                 continue;
             }
 
-            // No trial starts a gang that pauses after a partial supply, but its pool will try again.
-            if run.gang_at() > self.input.now && self.waits_for_nodes(id) {
+            // A trial boots only the nodes that are requested. A gang asks for its own after a probe or a pause.
+            let asks_later =
+                run.gang_at() > self.input.now || self.plan.kept.iter().any(|kept| kept.run == id);
+            if run.members() > 1 && asks_later && self.waits_for_nodes(id) {
                 continue;
             }
             let targets = self.find_due_pools(id, run);
