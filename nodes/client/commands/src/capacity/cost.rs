@@ -29,6 +29,11 @@ impl CostArgs {
         if report.omitted > 0 {
             note(format_args!("{} more rows count in the total; --limit shows them", report.omitted));
         }
+        if report.items.is_empty() {
+            note(
+                "no VM was rented from a cloud in that time; imitated VMs and joined machines cost nothing here",
+            );
+        }
         if report.items.iter().any(|row| has_no_price(&row.cost)) {
             note(
                 "warning: VMs without a price count as $0 in the total; give their provider a `prices` file",

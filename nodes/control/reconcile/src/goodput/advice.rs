@@ -8,6 +8,8 @@ use std::collections::BTreeSet;
 use tidegate_api::SaveAdvice;
 use tidegate_history::RunHistory;
 use tidegate_scheduler::duration::span;
+use tidegate_scheduler::event::requeue_reason;
+use tidegate_scheduler::message::StopCause;
 
 /// The share of a run's work that interruptions must have cost before advice is given. They must also have cost
 /// `COSTLY_MICROS`.
@@ -53,7 +55,11 @@ impl SavingRecord {
         let mut interruptions = BTreeSet::new();
         for row in history.list_newest_attempts(&run.workspace, &run.pool, POOL_ATTEMPTS)? {
             micros += row.ended.unwrap_or(reader.now).0.saturating_sub(row.placed.0);
-            if fate(&row) == AttemptFate::Interrupted {
+
+            // A move follows a save, so saving more often would not make it cheaper.
+            let cause = row.reason.as_deref().and_then(requeue_reason::cause);
+            let has_moved = matches!(cause, Some(StopCause::Relocated | StopCause::Economizing));
+            if fate(&row) == AttemptFate::Interrupted && !has_moved {
                 // Count a distributed run once, because a single cause interrupts all of its instances.
                 let is_gang = reader.state.run(row.slot.run).is_some_and(|other| other.gang().is_some());
                 interruptions.insert((row.slot.run, if is_gang { 0 } else { row.slot.element }, row.attempt));
@@ -63,14 +69,14 @@ impl SavingRecord {
             return Ok(None);
         }
         let seconds_between = micros as f64 / 1e6 / interruptions.len() as f64 / f64::from(instances);
-        Ok(Some(self.advice_for(&run.pool, seconds_between)))
+        Ok(Some(self.advice_for(seconds_between)))
     }
 
     fn lost_share(&self) -> f64 {
         self.lost as f64 / self.worked as f64
     }
 
-    fn advice_for(&self, pool: &str, seconds_between: f64) -> SaveAdvice {
+    fn advice_for(&self, seconds_between: f64) -> SaveAdvice {
         let mean = || self.save_millis as f64 / 1000.0 / self.saves as f64;
         let save_seconds = (self.saves > 0).then(|| mean().max(MIN_SAVE_SECONDS));
         let save_every_seconds = save_seconds.map(|save| (2.0 * save * seconds_between).sqrt());
@@ -83,7 +89,7 @@ impl SavingRecord {
                 .to_owned(),
         };
         let text = format!(
-            "interruptions cost {:.0}% of its work; {remedy} and pool {pool} interrupts such a run every {}",
+            "interruptions cost {:.0}% of its work; {remedy} and such a run is interrupted every {}",
             self.lost_share() * 100.0,
             span(seconds_between)
         );
@@ -99,10 +105,10 @@ mod tests {
     fn the_advised_checkpoint_interval_depends_on_save_time_and_interruption_rate() {
         let record = SavingRecord { worked: 100, lost: 12, saves: 4, save_millis: 100_000 };
         assert_eq!(
-            record.advice_for("spot", 7200.0).text,
-            "interruptions cost 12% of its work; save about every 10m00s, since a save takes about 25s and pool spot interrupts \
-             such a run every 2h00m"
+            record.advice_for(7200.0).text,
+            "interruptions cost 12% of its work; save about every 10m00s, since a save takes about 25s and such a run is \
+             interrupted every 2h00m"
         );
-        assert_eq!(SavingRecord { saves: 0, ..record }.advice_for("spot", 7200.0).save_every_seconds, None);
+        assert_eq!(SavingRecord { saves: 0, ..record }.advice_for(7200.0).save_every_seconds, None);
     }
 }
