@@ -258,6 +258,11 @@ impl<'a> EntryTarget<'a> {
         let part = format!(".{}{end}.part", content.digest);
         let to = beneath::open_or_create(&self.folder, &part, content.executable)
             .map_err(|error| self.create_error(error))?;
+        #[cfg(unix)]
+        if self.replaces {
+            self.keep_private(&to).map_err(|error| self.io("protect", error))?;
+        }
+
         let fetched = self.fetch(content, &to, source);
         let is_useless = match &fetched {
             Ok(complete) => !complete,
@@ -272,6 +277,21 @@ impl<'a> EntryTarget<'a> {
         }
         beneath::rename(&self.folder, &part, self.name, self.replaces)
             .map_err(|error| self.create_error(error))
+    }
+
+    /// Gives other users no more rights to `new` than they have to the file that it replaces.
+    #[cfg(unix)]
+    fn keep_private(&self, new: &File) -> io::Result<()> {
+        use std::os::unix::fs::PermissionsExt;
+
+        // Whoever may read the old file may also execute the new one.
+        let old = fs::symlink_metadata(&self.path)?.permissions().mode();
+        let allowed = old | 0o700 | (old & 0o044) >> 2;
+        let mode = new.metadata()?.permissions().mode() & 0o777;
+        if mode & !allowed == 0 {
+            return Ok(());
+        }
+        new.set_permissions(fs::Permissions::from_mode(mode & allowed))
     }
 
     /// Downloads the rest of `content` into `to`, and retries once from the start if the result is damaged. Returns

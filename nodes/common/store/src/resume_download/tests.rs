@@ -63,6 +63,28 @@ fn an_interrupted_download_resumes_and_gets_its_final_name_only_when_complete() 
     assert_eq!(MissingEntries::of(&tree, &dest).unwrap().entries.len(), 0);
 }
 
+#[cfg(unix)]
+#[test]
+fn a_private_file_stays_private_when_it_is_replaced() {
+    use std::os::unix::fs::PermissionsExt;
+
+    let temp = TempDir::new().unwrap();
+    let model = temp.path().join("out/model");
+    fs::create_dir(temp.path().join("out")).unwrap();
+    fs::write(&model, "old").unwrap();
+    fs::set_permissions(&model, fs::Permissions::from_mode(0o600)).unwrap();
+
+    let tree = tree_of(b"new");
+    let source = InterruptedSource {
+        content: b"new".to_vec(),
+        breaks_after: AtomicU64::new(u64::MAX),
+        read_from: AtomicU64::new(0),
+    };
+    MissingEntries::compare(&tree, temp.path(), true).unwrap().write(&source).unwrap();
+    assert_eq!(fs::read(&model).unwrap(), b"new");
+    assert_eq!(fs::metadata(&model).unwrap().permissions().mode() & 0o777, 0o700);
+}
+
 #[test]
 fn a_damaged_part_is_fetched_again_and_wrong_content_is_refused() {
     let temp = TempDir::new().unwrap();
