@@ -51,7 +51,7 @@ pub(super) fn read_values(
     read.with_context(|| format!("cannot read {}", file.display()))?;
     let text = text::decode_as(&head, encoding, TextExtent::Head).map_err(|error| {
         CliError::Usage(format!(
-            "{}: {error}, or name its encoding, as in `--encoding windows-1252`",
+            "{}: {error}, or name its encoding, as in `--encoding windows-1252` or `--encoding utf-16le`",
             file.display()
         ))
     })?;
