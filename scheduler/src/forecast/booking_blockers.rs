@@ -31,6 +31,8 @@ pub(super) fn find_deferral(input: &PlanInput<'_>, run: &Run) -> Option<Blocker>
 }
 
 /// Returns blockers for the first bookings that currently keep `run` off any of `nodes`.
+///
+/// `capacity` is the pool as this run may use it. At most `NAMED` bookings are reported.
 pub(super) fn find_bookings_in_the_way(
     capacity: &UsableCapacity<'_>,
     run: &Run,
@@ -40,7 +42,8 @@ pub(super) fn find_bookings_in_the_way(
     let needs_gpus = !matches!(run.need, Need::Part(part) if part.gpu_milli == 0);
 
     let describe = |booking: &PlannedBooking| {
-        // A booked GPU of any model also holds its share of CPUs and memory, so it can block a run that needs no GPUs.
+        // Collect what the booking takes of each node. A run with GPUs is hindered only by booked GPUs that it could use. A
+        // booked GPU also holds its share of CPUs and memory, so one of any model can block a run that needs no GPUs.
         let mut parts = Vec::new();
         for node in nodes {
             if let Some(part) = booking.parts.get(node)
@@ -53,6 +56,7 @@ pub(super) fn find_bookings_in_the_way(
             return None;
         }
 
+        // GPUs are counted only if the booking leaves a part of some node. Otherwise the blocker speaks of nodes.
         let is_partial = parts.iter().any(|part| !part.is_whole);
         let booked_gpus = parts.iter().map(|part| part.devices.count() as u64).sum();
         let time = run.expected_time();
@@ -162,6 +166,7 @@ pub(super) fn write_booking_reason(f: &mut fmt::Formatter<'_>, blocker: &Blocker
 
             // A booking that has not begun is in the way only because the run may not have ended by then.
             write!(f, " in {}, for {}; ", format_span(starts_in_ms), format_span(ends_in_ms - starts_in_ms))?;
+            // A run that may cross a booking accepts being stopped for it, so it needs only more time than its grace period.
             match (may_cross, expected_ms) {
                 (true, _) => write!(f, "that leaves the run no time beside its grace period"),
                 (false, Some(time)) => {
@@ -175,6 +180,7 @@ pub(super) fn write_booking_reason(f: &mut fmt::Formatter<'_>, blocker: &Blocker
             }
         }
         Blocker::OwnBooking { booking, period, leaving, .. } => {
+            // The booking is for this run. `leaving` has the other runs that still occupy it.
             match (period.starts_in_ms, leaving.is_empty()) {
                 (starts_in @ 1.., _) => {
                     write!(f, "its booking {booking} begins in {}", format_span(starts_in))

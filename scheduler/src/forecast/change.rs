@@ -117,32 +117,35 @@ impl Change {
     /// Returns the client commands that make this change for `run`, in order. The list is empty for a change that only
     /// requires waiting.
     pub fn requests(&self, state: &State, run: RunId) -> Vec<ClientCommand> {
-        let Some(found) = state.run(run) else { return Vec::new() };
+        let Some(waiting_run) = state.run(run) else { return Vec::new() };
 
         match self {
             Change::Quota { key, allowance, .. } => {
                 vec![ClientCommand::SetQuota { key: key.clone(), allowance: Some(*allowance) }]
             }
             Change::MaxInstances { pool, max_instances } => {
-                let Some((_, pool)) = state.find_pool(found.workspace, pool) else { return Vec::new() };
+                let Some((_, pool)) = state.find_pool(waiting_run.workspace, pool) else { return Vec::new() };
                 let settings = pool.settings.clone().with_max_instances(*max_instances);
                 vec![ClientCommand::ApplyPool(Box::new(settings))]
             }
             Change::MaxRunning { workspace, max_running } => {
-                let current = state.workspace_of(found.workspace).map(|workspace| workspace.limits);
+                let current = state.workspace_of(waiting_run.workspace).map(|workspace| workspace.limits);
                 let limits = current.unwrap_or_default().with_max_running(Some(*max_running));
                 vec![ClientCommand::SetWorkspace { workspace: workspace.clone(), limits }]
             }
             Change::Resume { nodes } => {
                 nodes.iter().map(|node| ClientCommand::ResumeNode { node: *node }).collect()
             }
+            // `Instead` cancels the run and submits it with other settings. A priority alone can be changed in place.
             Change::Instead(instead) if let Some(priority) = instead.priority_alone() => {
-                let workspace = state.workspace_name(found.workspace).to_owned();
-                let run = found.name.to_string();
+                let workspace = state.workspace_name(waiting_run.workspace).to_owned();
+                let run = waiting_run.name.to_string();
                 vec![ClientCommand::SetRun { workspace, run, settings: vec![RunSetting::Priority(priority)] }]
             }
-            Change::Instead(instead) => instead.list_requests(state, (run, found), &|_| {}),
+            // The closure edits the job's optional settings, which stay as they are here.
+            Change::Instead(instead) => instead.list_requests(state, (run, waiting_run), &|_| {}),
             Change::ResumeGpus { gpus } => {
+                // A drain without a reason is no drain.
                 let resume = |&(node, device): &(NodeId, u8)| ClientCommand::SetGpuDrain {
                     node,
                     device,
@@ -151,15 +154,18 @@ impl Change {
                 gpus.iter().map(resume).collect()
             }
             Change::ExpectedTime { ms } => {
-                let workspace = state.workspace_name(found.workspace).to_owned();
-                let run = found.name.to_string();
+                let workspace = state.workspace_name(waiting_run.workspace).to_owned();
+                let run = waiting_run.name.to_string();
                 let settings = vec![RunSetting::ExpectedTime(Some(Millis(*ms)))];
                 vec![ClientCommand::SetRun { workspace, run, settings }]
             }
-            Change::CrossBookings => Resubmission::default()
-                .list_requests(state, (run, found), &|job| job.crosses_bookings = Some(true)),
+            Change::CrossBookings => {
+                Resubmission::default()
+                    .list_requests(state, (run, waiting_run), &|job| job.crosses_bookings = Some(true))
+            }
             Change::MixGpuModels => {
-                Resubmission::default().list_requests(state, (run, found), &|job| job.gpus.is_uniform = false)
+                Resubmission::default()
+                    .list_requests(state, (run, waiting_run), &|job| job.gpus.is_uniform = false)
             }
             Change::Wait { .. } => Vec::new(),
         }
@@ -189,6 +195,8 @@ impl Change {
             Change::Resume { nodes } => {
                 nodes.iter().map(|node| UserAction::ResumeNode { node: Some(node.to_string()) }).collect()
             }
+            // `Instead` is the same job with other settings. A queued run's priority and expected time can be changed in
+            // place.
             Change::Instead(instead) if submitted && let Some(priority) = instead.priority_alone() => {
                 vec![UserAction::SetPriority { run: run.name.to_string(), priority }]
             }
@@ -267,6 +275,7 @@ impl Resubmission {
             }
         }
 
+        // `any_domain` lifts the gang's need for nodes of one domain.
         let gang = match settings.gang {
             Some(_) if self.any_domain => Some(Gang::new(Topology::Any)),
             gang => gang,

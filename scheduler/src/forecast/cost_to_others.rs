@@ -96,6 +96,8 @@ fn follow(
     changes: &[Change],
     compared: &BTreeSet<RunId>,
 ) -> (BTreeSet<RunId>, BTreeMap<RunId, Millis>) {
+    // The caller compares this future with another. A fixed seed, and one hour for each run of unknown duration, make the two
+    // differ only by the changes.
     let durations = LikelyDurations::of(present, id).seeded(1).assuming(UnknownEnds::AfterAnHour);
     let mut simulation = Simulation::from(present.clone(), durations);
 
@@ -107,7 +109,8 @@ fn follow(
         }
     }
 
-    // Go on until the run and all compared runs have started.
+    // Go on until the run and all compared runs have started. A promotion lifts a run to a higher band after a day of
+    // waiting. Stop after `PROMOTIONS` of them, or a long future would modify every queued run.
     let mut stopped = BTreeSet::new();
     let mut starts = BTreeMap::new();
     let mut has_started = false;

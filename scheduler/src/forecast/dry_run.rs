@@ -57,6 +57,7 @@ pub struct Price {
 /// The reason for which the run would be refused.
 pub fn dry_run(mut fork: Fork, submit: &Submit) -> Result<DryRun, Refusal> {
     let outcome = fork.apply_request(ClientCommand::Submit(Box::new(submit.clone())))?;
+    // `known` is whether the same run was submitted before.
     let Outcome::Submitted { run, known } = outcome else { return Err(Refusal::Uncertain) };
 
     let present = IndexedFork::around(fork, run);
@@ -71,6 +72,8 @@ pub fn dry_run(mut fork: Fork, submit: &Submit) -> Result<DryRun, Refusal> {
         stopped.extend(events.iter().filter_map(|event| stops(event, run)));
     }
 
+    // If the provider is refusing nodes for the run's pool, simulate its next refusal, which may move the run to a fallback
+    // pool.
     let present = if starts_now { simulation.into_present() } else { after_refusal(simulation, run) };
     let state = present.state();
     let stops = stopped.into_iter().filter_map(|run| Some(state.run(run)?.name.to_string())).collect();
@@ -89,7 +92,9 @@ pub fn dry_run(mut fork: Fork, submit: &Submit) -> Result<DryRun, Refusal> {
             ..Advice::default()
         }
     } else {
-        as_if_submitted(advise(present, run, false))
+        let is_submitted = false;
+        // Explain the wait. Nodes that only this simulation has requested are reported as "would be requested".
+        as_if_submitted(advise(present, run, is_submitted))
     };
     Ok(DryRun { pool, known, stops, price, advice })
 }
@@ -160,16 +165,18 @@ fn price(state: &State, run: RunId) -> Option<Price> {
 
     // An elastic run may grow as far as its pool allows. Its total cost uses its minimum size, to which its expected
     // time refers.
+    // `places` is the number of elements that the pool holds at its maximum size.
     let elements = run.submitted_count();
     let places = settings.max_instances.saturating_mul(elements_per_node);
-    let largest = run.elastic().and_then(|elastic| elastic.round_down(places)).unwrap_or(elements);
+    let max_elements = run.elastic().and_then(|elastic| elastic.round_down(places)).unwrap_or(elements);
     let max_concurrent = run.terms.as_ref().and_then(|terms| terms.max_concurrent).unwrap_or(u32::MAX);
-    let mut nodes = largest.min(max_concurrent).div_ceil(elements_per_node);
+    let mut nodes = max_elements.min(max_concurrent).div_ceil(elements_per_node);
 
     // A gang needs all of its nodes at once, so its node count is not capped at `max_instances`.
     if run.gang().is_none() {
         nodes = nodes.min(settings.max_instances.max(1));
     }
+    // A pool of unequal machines has no more nodes for the run than those that are large enough.
     if suitable_nodes > 0 {
         nodes = nodes.min(suitable_nodes);
     }
@@ -178,6 +185,7 @@ fn price(state: &State, run: RunId) -> Option<Price> {
     let time = run.expected_time();
     let total_micros = settings.size.cost_micros(elements.div_ceil(elements_per_node).into(), time);
 
+    // Prices are in millionths of a dollar, and 0 means that the catalogue has none.
     let hourly_micros = settings.size.hourly_price_micros;
     let has_price = hourly_micros > 0;
     Some(Price {

@@ -109,7 +109,8 @@ pub(super) fn estimate_with(
     let steps_per_future = effort.steps / u64::from(effort.futures.max(1));
     let model = durations.clone();
     for seed in 1..=u64::from(effort.futures) {
-        // The first simulation gets more steps, because it is the only one if nothing is random.
+        // `effort.steps` is the budget of work for all futures. The first gets a quarter of it, because it is the only one if
+        // nothing is random.
         let steps = if seed == 1 { effort.steps / 4 } else { steps_per_future };
         let mut simulation = Simulation::from(present.clone(), model.seeded(seed));
         match follow(&mut simulation, run, steps) {
@@ -124,15 +125,15 @@ pub(super) fn estimate_with(
         durations.has_stopped |= guesses.has_stopped;
         durations.unknown.extend(guesses.unknown.first().copied());
 
-        // Further futures tell nothing new if they are all equal, or if the start is out of their reach.
+        // Further futures tell nothing new if they are all equal, or if two have ended before reaching the start (`Far`).
         let is_too_far = matches!(unsure, Some(UnknownStart::Far { .. })) && started.is_empty() && seed >= 2;
         if !guesses.is_random || is_too_far {
             break;
         }
     }
 
-    // The forecast may have been cut short by events unrelated to this run, so check whether the run could start at
-    // all.
+    // No future has a start, because other runs never ended (`Ends`) or the simulation gave up (`Far`). Report `Never` if the
+    // run would not start even if all others ended. That test proves nothing if a booking lasts beyond the horizon.
     let is_doubtful = matches!(unsure, Some(UnknownStart::Ends | UnknownStart::Far { .. }));
     if started.is_empty()
         && is_doubtful

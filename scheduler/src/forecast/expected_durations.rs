@@ -203,6 +203,9 @@ impl DurationModel for LikelyDurations {
         Some(self.boots.of(state, pool))
     }
 
+    /// Returns the time from `now` until `attempt` ends, or `None` if it is assumed never to end. Where the duration is
+    /// unknown, `assume_remaining_time` records the run, and applies the assumption `self.unknown_ends`. Its last argument is
+    /// the best guess, if any, which only the default assumption `AsOthers` uses.
     fn ends_in(&mut self, state: &State, attempt: &Attempt, now: Millis) -> Option<Millis> {
         let soon = Millis::seconds(1);
         let run = attempt.slot.run;
@@ -212,6 +215,7 @@ impl DurationModel for LikelyDurations {
         if until != Millis::NEVER {
             let late = now.since(until);
             return match late.0 {
+                // A mutant is a deliberate bug, switched on only to check that the tests find it.
                 0 if mutants::is(Mutant::ForecastEarlyEnds) => Some(Millis(until.since(now).0 / 2 + 1)),
                 0 => Some(until.since(now).max(Millis(1))),
                 // Assume that an overdue attempt needs as much more time as it is already overdue.
@@ -220,23 +224,25 @@ impl DurationModel for LikelyDurations {
         }
 
         // Any other attempt takes as long as earlier ones in its pool.
-        let ran = now.since(attempt.placed);
+        let time_so_far = now.since(attempt.placed);
         let run_times = Arc::clone(&self.run_times);
         let Some(distribution) = state.node(attempt.node).and_then(|node| run_times.get(&node.pool)) else {
             return self.assume_remaining_time(run, UnknownDuration::NotStated, None);
         };
 
         // The history may say too little about this attempt. Only the default assumption then still draws from it.
-        let unknown = distribution.unknown_after(ran);
+        let unknown = distribution.unknown_after(time_so_far);
         if let Some(why) = unknown
             && self.unknown_ends != UnknownEnds::AsOthers
         {
             return self.assume_remaining_time(run, why, None);
         }
 
+        // Draw a total duration beyond what has run. The draw depends on the element, so that it is the same in all futures
+        // with one seed.
         let element = (run.0, attempt.slot.element.into());
-        let takes = distribution.draw_duration(ran, |below| self.draw(element, below));
-        let rest = takes.since(ran).max(soon);
+        let takes = distribution.draw_duration(time_so_far, |below| self.draw(element, below));
+        let rest = takes.since(time_so_far).max(soon);
         match unknown {
             Some(why) => self.assume_remaining_time(run, why, Some(rest)),
             None => Some(rest),

@@ -12,8 +12,9 @@ use crate::time::Millis;
 use std::collections::BTreeSet;
 
 impl Fork {
-    /// Returns the reason to refuse the `changes` that `user` requests for the run `id`, if they extend it although its
-    /// budget is used up, or into a reservation that it has passed.
+    /// Returns the reason to refuse the `changes` that `user` requests for the run `id`, if they give it more time although
+    /// its budget is used up, or would delay the reservation of a run that it overtook by backfill. `None` means no
+    /// objection.
     pub(crate) fn refuse_extension(&self, id: RunId, changes: &[RunSetting], user: &str) -> Option<String> {
         let state = &self.state;
         let run = state.run(id)?;
@@ -22,6 +23,7 @@ impl Fork {
             return None;
         }
 
+        // Only a running run is checked. Its attempt that started last has the most time left.
         let attempts = run.elements.placed().filter_map(|(_, fence)| state.attempt(fence));
         let newest =
             attempts.filter(|attempt| attempt.stopping.is_none()).max_by_key(|attempt| attempt.placed)?;
@@ -42,7 +44,8 @@ impl Fork {
         }
         let time = longer_limit.max(longer_estimate)?;
 
-        // A longer time limit needs something left in each budget that the run is charged to.
+        // A longer time limit needs something left in each budget that the run is charged to. `subject` names the run's
+        // accounts, `holding` is what it holds, and a meter counts one resource for such accounts.
         let (subject, holding) = state.find_charge(newest)?;
         let now = Now { time: self.now, wall: self.wall };
         let meters = state
@@ -59,8 +62,8 @@ impl Fork {
             ));
         }
 
-        // Reservations are protected only where the pool limits the time of runs. A time beyond that limit is refused for that
-        // reason when the command is applied.
+        // Reservations are protected only where the pool limits the time of runs. A time beyond that limit needs no objection
+        // here, because `apply` refuses it with a better reason.
         let max_time = state.find_limits_of(id)?.time?;
         if longer_limit > Some(max_time) {
             return None;
@@ -75,7 +78,8 @@ impl Fork {
         ))
     }
 
-    /// Returns a reservation that the run `id` passed at `started`, and that would begin later if the run took `time`.
+    /// Returns the reservation of a run that the run `id` overtook when it started at `started`, if that reservation would
+    /// begin later should `id` take `time` in all. It compares two plans, with and without the extension.
     fn find_delayed_reservation(&self, id: RunId, started: Millis, time: Millis) -> Option<ReservedNodes> {
         let state = &self.state;
         let run = state.run(id)?;
@@ -93,22 +97,26 @@ impl Fork {
         let after = list_reservations(extended, run.pool);
         let before = list_reservations(self.clone(), run.pool);
 
-        // Shares have changed since the start, so a run counts as passed if it is ahead with or without them. A pin does not
-        // count, since it may be newer than the start.
+        // A run was overtaken if it was waiting at `started` and stood ahead in the queue. The fair shares of that moment are
+        // unknown, so it is enough to be ahead either by rank, which ignores shares, or by the present shares.
         let input = self.plan_input();
         let shares = PoolShares::new(&input, pool);
-        let was_passed = |other_id: RunId| {
+        // The planner lets the run with the first reservation keep its turn ("pins" it). That may have happened after
+        // `started`, so it is ignored here.
+        let no_pinned_run = None;
+        let was_overtaken = |other_id: RunId| {
             let Some(other) = state.run(other_id) else { return false };
             other.queued <= started
                 && (Rank::of(other_id, other, &pool.settings) < Rank::of(id, run, &pool.settings)
-                    || shares.is_ahead_given(other_id, id, None))
+                    || shares.is_ahead_given(other_id, id, no_pinned_run))
         };
 
-        let is_delayed = |kept: &ReservedNodes| {
-            kept.from != Millis::NEVER
-                && !after.iter().any(|later| later.run == kept.run && later.from <= kept.from)
+        // A reservation without a known start cannot be delayed. Any other is, unless the second plan has it as early.
+        let is_delayed = |reservation: &ReservedNodes| {
+            reservation.from != Millis::NEVER
+                && !after.iter().any(|later| later.run == reservation.run && later.from <= reservation.from)
         };
-        before.into_iter().find(|kept| was_passed(kept.run) && is_delayed(kept))
+        before.into_iter().find(|reservation| was_overtaken(reservation.run) && is_delayed(reservation))
     }
 }
 

@@ -48,15 +48,18 @@ pub fn reasons(present: &mut IndexedFork, id: RunId) -> Vec<Blocker> {
     let Some(run) = state.run(id).filter(|run| run.elements.counts().waiting > 0) else {
         return Vec::new();
     };
+    // A run without a pool may be a parent, such as a pipeline, which only submits steps.
     let Some(pool) = state.pool(run.pool) else {
         return if state.has_steps(id) { parent_reasons(&state, id, run) } else { Vec::new() };
     };
+    // A run that is not considered at all, such as a held one, needs no other reason.
     if let Some(halt) = find_halt(present, run, pool) {
         return vec![halt];
     }
 
     let mut reasons = Vec::new();
     add_run_limits(&state, (id, run), &mut reasons);
+    // `pending` counts the prerequisites that have not ended. A misfit is a reason why even an empty node would not do.
     let may_start = reasons.is_empty() && run.pending == 0;
     let misfits = find_misfits(&state, id, run, pool);
 
@@ -80,14 +83,17 @@ pub fn reasons(present: &mut IndexedFork, id: RunId) -> Vec<Blocker> {
         return reasons;
     }
 
+    // Tell of earlier preemptions, evictions and changes of pool.
     add_earlier_moves(&state, present.now(), id, pool, &mut reasons);
 
-    // No node is requested until the workspace's limit lets the run start, so capacity does not matter yet.
+    // The workspace may reserve its `max_running` for a gang. No node is requested until that limit lets the run start, so
+    // capacity does not matter yet.
     if let Some(kept) = find_reserved_limit(present, id, run) {
         reasons.push(kept);
         return reasons;
     }
 
+    // Name the runs that are being stopped for this one, and count those that are ahead of it.
     reasons.extend(find_victims(&state, id));
     add_queue_reasons(present, (id, run), pool, &mut reasons);
 
@@ -100,6 +106,7 @@ pub fn reasons(present: &mut IndexedFork, id: RunId) -> Vec<Blocker> {
 
     reasons.extend(quota.blockers);
     add_capacity_reasons(present, &state, (id, run), pool, may_start, &mut reasons);
+    // Tell why the run does not go elsewhere: to another VM size if it is serverless, or to a fallback pool.
     if may_start {
         reasons.extend(offers::find_offer_reasons(present, (id, run), pool));
         reasons.extend(super::fallbacks::find_reasons(present, id));
@@ -138,19 +145,21 @@ fn add_capacity_reasons(
     may_start: bool,
     reasons: &mut Vec<Blocker>,
 ) {
-    let ahead = present.position(id).ahead;
+    let elements_ahead = present.position(id).ahead;
     let mut node_reasons = Vec::new();
     let shortfall = explain_missing_nodes(present, state, id, run, pool, &mut node_reasons);
     node_reasons.extend(find_gpu_reserve(present, id, run, pool));
 
-    // Limits on growth matter only if the run needs more nodes than are already booting for it.
-    let coming = present.index.pool_nodes(run.pool).map_or(0, |nodes| nodes.coming().len() as u64);
-    let boots_too_few = ahead > 0 || coming < shortfall;
+    // Limits on growth matter only if the run needs more nodes than are already booting for it. Runs that are ahead in the
+    // queue may take those.
+    let booting_nodes = present.index.pool_nodes(run.pool).map_or(0, |nodes| nodes.coming().len() as u64);
+    let boots_too_few = elements_ahead > 0 || booting_nodes < shortfall;
     let needs_nodes = may_start || node_reasons.iter().any(is_node_shortage);
     let mut growth_reasons = Vec::new();
     if boots_too_few && needs_nodes {
         add_growth_limits(state, present.moment(), run.pool, pool, shortfall, &mut growth_reasons);
         growth_reasons.extend(kept_quota::find_kept_quota(present, id, run, shortfall));
+        // A gang that stayed incomplete asks for nodes again only at `gang_at`, which may be after the pool's own retry.
         delay_retries(&mut growth_reasons, run.gang_at().since(present.now()));
     } else if may_start && state.rentals().pool(run.pool).is_some() {
         // Report the last boot failure already: the VM that is booting takes minutes, and will probably fail in the
@@ -178,6 +187,7 @@ fn add_capacity_reasons(
 
     // Only stops make room in a full pool that cannot grow. A run with a claim has had its stops.
     if is_full && may_start && !can_grow && state.claim(id).is_none() {
+        // Tell which runs will give way or are protected, or else why the team's guarantee frees nothing.
         reasons.extend(find_stop_blockers(present, id, run, pool));
         reasons.extend(super::scattered_runs::find_scattered_runs(state, id, reasons));
         reasons.extend(guarantee_rules::find_device_rule(present, id, reasons));
@@ -254,6 +264,7 @@ fn team_shares(present: &IndexedFork, run: &Run, pool: &Pool) -> Blocker {
 
 /// Adds the reasons for which the run may not start, whatever capacity is free.
 fn add_run_limits(state: &State, (id, run): (RunId, &Run), reasons: &mut Vec<Blocker>) {
+    // The run may wait for other runs to reach a milestone, or to end. `pending` counts those that have yet to end.
     let awaited = state.list_awaited_milestones(id);
     if !awaited.is_empty() {
         reasons.push(Blocker::Milestones { awaited });
@@ -281,6 +292,7 @@ fn add_run_limits(state: &State, (id, run): (RunId, &Run), reasons: &mut Vec<Blo
         }
     }
 
+    // The workspace limits how many elements run at once, and a gang needs room for all its members.
     let members = run.members();
     if let Some(workspace) = state.workspace_of(run.workspace)
         && workspace.room() < members
@@ -343,6 +355,9 @@ fn add_earlier_moves(state: &State, now: Millis, id: RunId, pool: &Pool, reasons
 }
 
 /// Adds why the free capacity of nodes is not enough, and returns how many nodes are missing.
+///
+/// The result is at least 1, since the run waits. A *place* is room for one element, and *hosts* are the nodes with places
+/// now. *Suitable* nodes would have one if they were empty.
 fn explain_missing_nodes(
     present: &mut IndexedFork,
     state: &State,
@@ -355,10 +370,11 @@ fn explain_missing_nodes(
     let input = present.fork.plan_input();
     let capacity = UsableCapacity::new(&input, &present.index, (id, run), pool);
     let any_model_hosts = capacity.list_hosts();
+    // If the run needs GPUs of a single model, only the model with the most places counts.
     let hosts = capacity.keep_to_one_model(&any_model_hosts);
 
-    let missing = u64::from(members).saturating_sub(count_places(&hosts));
-    if missing > 0 {
+    let missing_places = u64::from(members).saturating_sub(count_places(&hosts));
+    if missing_places > 0 {
         let mut suitable = list_suitable_nodes(state, id, run, pool);
         suitable.retain(|node| !input.silent.contains(node));
         if count_places(&any_model_hosts) >= members.into() {
@@ -368,7 +384,8 @@ fn explain_missing_nodes(
         }
 
         // Tell why the run cannot use the rest of the pool.
-        reasons.extend(describe_named_machines(state, id, false));
+        let names_leave_no_node = false;
+        reasons.extend(describe_named_machines(state, id, names_leave_no_node));
         reasons.extend(find_outdated_agents(state, id, run));
         reasons.extend(find_missing_tools(state, id, run));
         reasons.extend(find_isolation_blockers(state, id, &suitable));
@@ -376,6 +393,7 @@ fn explain_missing_nodes(
         reasons.extend(find_bookings_in_the_way(&capacity, run, &suitable));
         reasons.extend(find_own_booking(&capacity, &suitable));
     } else if capacity.demand.topology == Topology::Required && members > 1 {
+        // There are enough places, but the gang needs them in one domain.
         reasons.extend(find_domain_shortage(state, &pool.settings.name, members, &hosts));
     }
 
@@ -386,10 +404,12 @@ fn explain_missing_nodes(
     let hosts: BTreeSet<NodeId> = hosts.into_iter().map(|(node, _)| node).collect();
     add_reservations(present, state, id, run, &hosts, reasons);
 
-    missing.div_ceil(elements_per_node(pool.capacity(), &run.need).into()).max(1)
+    missing_places.div_ceil(elements_per_node(pool.capacity(), &run.need).into()).max(1)
 }
 
 /// Adds what the `suitable` nodes have free for a run, of which too few elements fit on `hosts`.
+///
+/// Suitable nodes could hold an element if they were empty. `hosts` are those that can now, each with the number of elements.
 fn add_shortage(
     capacity: &UsableCapacity<'_>,
     suitable: &[NodeId],
@@ -402,28 +422,29 @@ fn add_shortage(
     let name = &pool.settings.name;
     let members = demand.members;
 
-    let mut open: Vec<_> =
+    let mut free_by_node: Vec<_> =
         suitable.iter().filter_map(|node| Some((*node, capacity.find_free(*node)?))).collect();
-    if open.is_empty() && !suitable.is_empty() {
+    if free_by_node.is_empty() && !suitable.is_empty() {
         // Bookings or other users block all suitable nodes, and are reported as separate blockers.
         return;
     }
 
     // Describe what one element needs, and find the node that comes closest to having it.
-    let is_distinct = suitable.iter().any(|node| state.holds_one_member(*node, capacity.who.run));
+    let needs_separate_machines = suitable.iter().any(|node| state.holds_one_member(*node, capacity.who.run));
     let (need, closest) = match &demand.need {
         Need::WholeNode => (demand.need.to_string(), None),
-        Need::Part(part) if is_distinct && members > 1 => {
+        Need::Part(part) if needs_separate_machines && members > 1 => {
             // A node that hosts one member cannot take another, regardless of its free capacity.
-            open.retain(|(node, _)| !hosts.iter().any(|(host, _)| host == node));
-            (format!("{} of a separate machine", amount(part)), ClosestNode::find(&open, part))
+            free_by_node.retain(|(node, _)| !hosts.iter().any(|(host, _)| host == node));
+            (format!("{} of a separate machine", amount(part)), ClosestNode::find(&free_by_node, part))
         }
-        Need::Part(part) => (amount(part), ClosestNode::find(&open, part)),
+        Need::Part(part) => (amount(part), ClosestNode::find(&free_by_node, part)),
     };
 
     // A gang is told how many of its members fit, and a single run what the best node has free.
     let is_gang = members > 1;
     if is_gang {
+        // Nodes that stay idle until the gang is complete cost money, here in millionths of a dollar an hour.
         let is_idle = |(node, _): &&(NodeId, u32)| state.node(*node).is_some_and(|node| node.is_idle());
         let idle = hosts.iter().filter(is_idle).count() as u64;
         let hour_micros = pool.settings.size.hourly_price_micros.saturating_mul(idle);
@@ -432,17 +453,17 @@ fn add_shortage(
     } else {
         let best = match &closest {
             Some(node) => Some(node.free),
-            None => open
+            None => free_by_node
                 .iter()
                 .map(|(_, free)| to_resources(free))
                 .max_by_key(|free| (free.vcpu, free.memory_mib)),
         };
-        let (runs, others) = list_busiest_runs(state, open.iter().map(|(node, _)| *node));
+        let (runs, others) = list_busiest_runs(state, free_by_node.iter().map(|(node, _)| *node));
         let is_large_enough = |size: &Resources| size.fits(&demand.need.on(size));
         reasons.push(Blocker::Capacity {
             pool: name.clone(),
             need,
-            ready: open.len() as u64,
+            ready: free_by_node.len() as u64,
             best_free: best.map(|free| format_free(&free, &demand.need.on(&free))),
             runs,
             others,
@@ -451,6 +472,7 @@ fn add_shortage(
         });
     }
 
+    // The closest node may have a blocker of its own, which tells what it is short of.
     if let Some(node) = closest {
         reasons.extend(node.into_blocker(state, name, is_gang));
     }

@@ -155,6 +155,7 @@ pub(super) fn write_gpu_reason(f: &mut fmt::Formatter<'_>, blocker: &Blocker) ->
         }
         Blocker::NoSuchGpus { pool, needed, model, min_memory_mib, is_uniform, present } => {
             write!(f, "no node of pool {pool} has ")?;
+            // `needed` is a number of GPUs, or `None` for a run that takes a whole node, all of whose GPUs must match.
             match needed {
                 None => write!(f, "only GPUs")?,
                 Some(..2) => write!(f, "a GPU")?,

@@ -28,7 +28,8 @@ pub(super) fn find_misfits(state: &State, id: RunId, run: &Run, pool: &Pool) -> 
         return vec![closed];
     }
 
-    // A run without requirements suits every node, and a pool can rent more of the VMs that meet them.
+    // A run without requirements (`require` is 0) suits every node, and a pool can rent more of the VMs that meet them. The
+    // pool of the server's own machine cannot.
     let is_met_by_vms = state.matches_vms(run.pool, id) && !state.machines().has_pool(run.pool);
     if run.demand().require == 0 || (is_met_by_vms && !pool.is_this_machine()) {
         return Vec::new();
@@ -40,17 +41,18 @@ pub(super) fn find_misfits(state: &State, id: RunId, run: &Run, pool: &Pool) -> 
         |node: &NodeId| choice.is_none_or(|choice| choice.allows(state.find_machine_name(*node)));
     let of_pool = state.nodes().filter(|(_, node)| node.pool == run.pool).map(|(node, _)| node);
     let nodes: Vec<NodeId> = of_pool.filter(is_allowed).collect();
-    if nodes.is_empty()
-        && let Some(named) = describe_named_machines(state, id, true)
-    {
+    let names_leave_no_node = nodes.is_empty();
+    if names_leave_no_node && let Some(named) = describe_named_machines(state, id, names_leave_no_node) {
         return vec![named];
     }
 
-    // If a GPU has the right model but too little memory, do not also report a missing label.
+    // A GPU model is required as a label. If a GPU has the right model but too little memory, do not also report a missing
+    // label.
     let gpu_misfit = find_gpu_misfit(state, (id, run), pool, &nodes);
     let has_model = match &gpu_misfit {
         Some(Blocker::NoSuchGpus { model, .. }) => {
-            nodes.iter().any(|node| !state.select_gpus(*node, model.as_deref(), 0).is_empty())
+            let min_memory_mib = 0;
+            nodes.iter().any(|node| !state.select_gpus(*node, model.as_deref(), min_memory_mib).is_empty())
         }
         _ => false,
     };
@@ -67,9 +69,12 @@ pub(super) fn find_misfits(state: &State, id: RunId, run: &Run, pool: &Pool) -> 
     misfits.extend(gpu_misfit);
 
     if !misfits.is_empty() {
-        misfits.extend(describe_named_machines(state, id, false));
+        // These reasons count only the machines that the run names, so say which those are.
+        let are_names_the_cause = false;
+        misfits.extend(describe_named_machines(state, id, are_names_the_cause));
     } else if state.machines().has_pool(run.pool) && lacks_capable_nodes(state, id, run, pool, &nodes) {
-        // Other pools can get new nodes, which have the controller's program.
+        // Old agents and missing tools last only on joined machines. Other pools can get new nodes, which have the
+        // controller's program.
         misfits.extend(find_outdated_agents(state, id, run));
         misfits.extend(find_missing_tools(state, id, run));
     }
@@ -217,13 +222,14 @@ fn find_gpu_misfit(
     }
 
     // A run that takes a whole node needs all of its GPUs to match.
-    let needed = match run.need {
+    let needed_gpus = match run.need {
         Need::Part(part) => Some(part.gpu_milli.div_ceil(1000)),
         Need::WholeNode => None,
     };
     let list_gpus = |node: NodeId| Devices::first(state.node(node).map_or(0, |node| node.gpus.free().len()));
     let has_enough = |&node: &NodeId| {
         let matching = state.find_matching_gpus(node, id);
+        // Group the node's matching GPUs by kind.
         let stock = count_gpu_stock(state, [(node, matching.intersection(list_gpus(node)))].into_iter());
 
         // If the run needs a single model, only the GPUs of the most frequent one count.
@@ -232,7 +238,7 @@ fn find_gpu_misfit(
             usable.map(|other| other.count).sum()
         };
         let usable = stock.iter().map(count_usable_with).max().unwrap_or(0);
-        !matching.is_empty() && usable >= needed.unwrap_or(list_gpus(node).count() as u32)
+        !matching.is_empty() && usable >= needed_gpus.unwrap_or(list_gpus(node).count() as u32)
     };
     if nodes.iter().any(has_enough) {
         return None;
@@ -240,7 +246,7 @@ fn find_gpu_misfit(
 
     Some(Blocker::NoSuchGpus {
         pool: pool.settings.name.clone(),
-        needed,
+        needed: needed_gpus,
         model: model.cloned(),
         min_memory_mib: requirement.min_memory_mib,
         is_uniform: requirement.is_uniform,

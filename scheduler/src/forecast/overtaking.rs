@@ -14,6 +14,9 @@ use crate::state::runs::Run;
 use crate::time::{Millis, WallMicros};
 
 /// Relaxes those bounds in `estimate` and `range` that yields, moves, predictions or bookings could violate.
+///
+/// At a checkpoint, a run may *yield* its resources to one that has had less time, or *move* to other nodes to make room. A
+/// *prediction* is a run time that the scheduler has guessed for backfill.
 pub(super) fn allow_for_overtaking(
     present: &IndexedFork,
     id: RunId,
@@ -30,13 +33,15 @@ pub(super) fn allow_for_overtaking(
 
     // The run may start earlier than simulated, as soon as another can yield or move for it.
     let first_chance = find_first_chance(present, run).0;
+    // `Far` means that no simulation reached the start, so the estimate has only a lower bound.
     if let Some(UnknownStart::Far { not_before_ms }) = &mut estimate.unsure {
         *not_before_ms = first_chance.min(*not_before_ms);
     }
     let Some(range) = range else { return };
     range.earliest_ms = range.earliest_ms.min(first_chance);
 
-    // It may start later if another run can go first.
+    // It may start later if another run can go first, so it then has no latest start. That cannot happen to a run that starts
+    // now.
     if let Some(latest) = range.latest_ms
         && latest > 0
         && may_be_overtaken(present, id, run, Millis(latest))

@@ -39,6 +39,7 @@ fn list_stopped(fork: &Fork) -> BTreeMap<Fence, String> {
         }
     }
 
+    // Nothing ends by itself in this simulation, so an attempt that is gone or stopping was preempted.
     let mut stopped = BTreeMap::new();
     for (fence, _) in state.attempts() {
         if simulation.state().attempt(fence).is_none_or(|attempt| attempt.stopping.is_some()) {
@@ -88,6 +89,7 @@ fn find_lasting_obstacle(state: &State, unused: &RunQuotas, id: RunId, run: &Run
         return Some(misfit.format_without_hint());
     }
 
+    // An elastic run can start with its minimum number of members.
     let size = run.elastic().map_or(run.members(), |elastic| elastic.min);
     let workspace = state.workspaces().find(|workspace| *workspace.name == *pool.settings.workspace)?;
     if let Some(max) = workspace.limits.max_running
@@ -114,6 +116,7 @@ fn find_lasting_obstacle(state: &State, unused: &RunQuotas, id: RunId, run: &Run
     if !unused.covers(&pool.settings) {
         return None;
     }
+    // With `None` for the node, this tests the least that the run would hold on any node.
     let find_on = |node| {
         let holding = state.find_holding(id, pool, run.need, size, node);
         unused.list_obstacles(&state.find_subject(id, pool), &[holding], state.moment()).pop()
@@ -121,11 +124,13 @@ fn find_lasting_obstacle(state: &State, unused: &RunQuotas, id: RunId, run: &Run
     let mut obstacle = find_on(None);
     if obstacle.is_none() {
         for node in list_suitable_nodes(state, id, run, pool) {
+            // One node without an obstacle is enough, and makes `?` return.
             obstacle = Some(find_on(Some(node))?);
         }
     }
 
     let QuotaObstacle { key, cause, needed, .. } = obstacle?;
+    // The ledger counts in smaller steps than users do, such as thousandths of a GPU.
     let scale = key.scope.unit.scale();
     Some(match cause {
         QuotaCause::Limit(limit) => {

@@ -75,13 +75,15 @@ fn list_rivals(histories: &BTreeMap<Box<str>, DecayingUse>) -> BTreeMap<&str, Sh
     histories.iter().map(|(name, &history)| (&**name, ShareRival { history, is_waiting: false })).collect()
 }
 
-/// Divides the share of a parent between its children.
+/// Divides the share of a parent between its children, which are the teams of a pool or the people of a team. Each child gets
+/// three fractions of the pool: what its weight entitles it to, what it holds at present, and its part of recent usage.
 fn divide(
     parent: ShareFractions,
     children: &BTreeMap<&str, ShareRival>,
     find_weight: &dyn Fn(&str) -> u32,
     now: Millis,
 ) -> BTreeMap<String, ShareFractions> {
+    // `rate` is the amount of resources in use now, and `value` the past usage, which fades with time.
     let is_active = |child: &ShareRival| child.is_waiting || child.history.rate() > 0;
 
     let mut active_weights = 0.0;

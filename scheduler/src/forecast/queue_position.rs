@@ -32,6 +32,10 @@ pub(super) struct QueuePosition {
 ///
 /// It replays the planner's walk over the queue, one start at a time, until the run has its turn. If the pool has owners, the
 /// walk has two rounds: the first defers each run that would borrow, and the second takes the deferred runs.
+///
+/// *Owners* are teams with a guarantee in the pool. A *start* is one element, or one whole gang. A *lane* has the waiting
+/// runs of one team or person, ordered by *rank*, which ignores shares. The walk always takes the lane whose turn it is by
+/// fair share.
 pub(super) fn position(input: &PlanInput<'_>, index: &Index, id: RunId) -> Option<QueuePosition> {
     let state = input.state;
     let run = state.run(id).filter(|run| run.startable() > 0)?;
@@ -40,7 +44,8 @@ pub(super) fn position(input: &PlanInput<'_>, index: &Index, id: RunId) -> Optio
     let own_rank = Rank::of(id, run, &pool.settings);
     let (ahead_by_rank, waiting) = queue.position(own_rank);
 
-    // `owners` is `Some` only during the owners' round, and is charged with the owners' starts.
+    // `limits` tells which runs quota forbids. `owners` tells which are within a guarantee: it is `Some` only during the
+    // first round, and is charged with that round's starts.
     let limits = PoolConstraints::find(input, run.pool, &state.copy_quota_for_plan(input.moment()));
     let mut owners = PoolConstraints::find(input, run.pool, &state.copy_quota_with_devices())
         .filter(PoolConstraints::has_owners);
@@ -60,6 +65,7 @@ pub(super) fn position(input: &PlanInput<'_>, index: &Index, id: RunId) -> Optio
     let mut first_owner = None;
     for _ in 0..STEPS {
         let Some((lane, rank, (mut starts, later_runs))) = walk.next() else {
+            // A round has ended without the run's turn. Begin the second, unless this was the last.
             if owners.take().is_none() {
                 break;
             }
@@ -72,8 +78,10 @@ pub(super) fn position(input: &PlanInput<'_>, index: &Index, id: RunId) -> Optio
         let other_id = rank.run();
         let other = state.run(other_id)?;
         if rank != own_rank && is_held_by_quota(state, limits.as_ref(), other_id, other) {
+            // The planner skips the other run, so it is not ahead.
             starts = 0;
         } else if owners.as_ref().is_some_and(|owners| !owners.is_guaranteed(other_id, &other.demand())) {
+            // The run whose turn it is would borrow, so it waits for the second round.
             walk.defer(lane, rank, (std::mem::take(&mut starts), None));
         } else if rank == own_rank {
             return Some(position);
@@ -87,7 +95,9 @@ pub(super) fn position(input: &PlanInput<'_>, index: &Index, id: RunId) -> Optio
         } else {
             // One element, or one gang, of the other run starts first.
             starts -= 1;
-            position.count_start(rank > own_rank, lane.team() == run.team());
+            let has_later_rank = rank > own_rank;
+            let is_of_same_team = lane.team() == run.team();
+            position.count_start(has_later_rank, is_of_same_team);
             walk.charge(measure_start(other, pool));
             if let Some(owners) = &mut owners {
                 owners.charge_future(other_id, &other.demand(), 1);
@@ -106,6 +116,8 @@ pub(super) fn position(input: &PlanInput<'_>, index: &Index, id: RunId) -> Optio
             walk.push(lane, rank, (starts, Some(runs)));
         }
     }
+
+    // The walk has ended before the run's turn, as it does after `STEPS`. Fall back on the count by rank.
     Some(QueuePosition { ahead: position.ahead.max(ahead_by_rank), ..position })
 }
 

@@ -1,4 +1,7 @@
 //! Finds and formats the blockers for the [run quota](crate::run_quota) accounts that keep a run from starting.
+//!
+//! The *ledger* has the usage of all accounts, and an *obstacle* is an account's reason to forbid a start. A *fraction* is a
+//! part of one GPU. `holds_run` means that quota forbids the run on every node, so that free capacity would not help.
 
 use super::blocker::Blocker;
 use super::change::set_quota;
@@ -62,23 +65,27 @@ pub(super) fn find_quota_blockers(present: &IndexedFork, id: RunId) -> QuotaFind
     }
 
     let quota = copy_ledger(present, id);
+    // Each obstacle becomes a blocker. `rounding_rule` is put before them if their amounts are rounded up to whole GPUs.
     let describe_all = |obstacles: Vec<QuotaObstacle>, rounding_rule: &str| {
         let mut blockers = Vec::from_iter(find_rounding_rule(&obstacles, rounding_rule));
+        let on_all_nodes = None;
         for obstacle in obstacles {
-            blockers.push(build_blocker(state, &quota, (id, run), obstacle, None, now));
+            blockers.push(build_blocker(state, &quota, (id, run), obstacle, on_all_nodes, now));
         }
         blockers
     };
 
-    // Some accounts forbid the run wherever it starts.
+    // Some accounts forbid the run wherever it starts. An empty list of nodes asks for those.
     let everywhere = state.list_obstacles_on(&quota, id, &[], now);
     if !everywhere.is_empty() {
         let blockers = describe_all(everywhere, "fractions count as the GPUs that they occupy");
         return QuotaFindings { blockers, holds_run: true };
     }
 
-    // Quota may leave a fraction only the GPUs that its accounts occupy already.
-    let holding = state.find_holding(id, pool, run.need, run.members(), None);
+    // Quota may allow a fraction only on a GPU that its accounts occupy already, since an empty one would count as a further
+    // whole GPU. To find out, test what the run would hold on empty GPUs of any node.
+    let any_node = None;
+    let holding = state.find_holding(id, pool, run.need, run.members(), any_node);
     let holding = Holding { needs_empty_devices: true, ..holding };
     let on_empty_gpus = quota.list_obstacles(&state.find_subject(id, pool), &[holding], now);
     if !on_empty_gpus.is_empty() {
@@ -125,14 +132,15 @@ fn find_blockers_by_node(
         }
     }
 
-    // The run is held if the planner allows it no start, if no node allows even one member, or if one obstacle closes all
-    // nodes. Quota may allow each member of a gang on its own, but not the whole gang.
+    // Quota forbids the run everywhere if the planner allows it no start, if no node allows even one member, or if one
+    // obstacle closes all nodes. Quota may allow each member of a gang on its own, but not the whole gang.
     let input = present.fork.plan_input();
     let constraints = PoolConstraints::find(&input, run.pool, quota);
     let holds_run = constraints.is_some_and(|constraints| constraints.count_allowed(id, &run.demand()) == 0)
         || (!kinds.is_empty() && kinds.values().all(|(node, _)| !find_obstacles(*node, 1).is_empty()))
         || obstacles.iter().any(|(_, closed)| *closed == all_nodes);
 
+    // A blocker states its number of nodes only if it leaves others open.
     let blockers = obstacles.into_iter().map(|(obstacle, closed)| {
         let nodes = (closed < all_nodes).then_some(closed);
         build_blocker(state, quota, (id, run), obstacle, nodes, now)
@@ -157,13 +165,15 @@ fn build_blocker(
     nodes: Option<u64>,
     now: Now,
 ) -> Blocker {
+    // `used` and `needed` are in the ledger's steps, such as thousandths of a GPU. An allowance is in whole units of `scale`
+    // steps.
     let current = quota.allowance(&key).unwrap_or_default();
     let scale = key.scope.unit.scale();
     let is_user = matches!(key.holder, QuotaHolder::User(_));
 
     match cause {
         QuotaCause::Limit(limit) => {
-            // An account within a workspace is raised by letting it borrow more.
+            // An account within a workspace is raised by letting it borrow more, and any other by raising its nominal quota.
             let total = (used + needed).div_ceil(scale);
             let raised = match key.scope.workspace {
                 Some(_) => {
@@ -182,6 +192,7 @@ fn build_blocker(
             let spent = account.and_then(|account| account.spending).map_or(0, |spending| spending.used);
             let time = if run.expected_time() == Millis::NEVER { HOUR } else { run.expected_time().0 };
             let hours = spent.saturating_add(needed.saturating_mul(time)).div_ceil(HOUR * scale);
+            // Despite its name, `vcpu_hours` counts hours of the account's own unit. The suggestion is always an increase.
             let raised = budget.with_vcpu_hours(hours.max(budget.vcpu_hours + 1));
 
             Blocker::RunBudget {
@@ -195,6 +206,7 @@ fn build_blocker(
             }
         }
         QuotaCause::Kept(kept) => {
+            // Other teams own `kept` steps that they neither use nor lend.
             let teams = quota.list_withholding_teams(&key.scope, state.charged_team(id));
             Blocker::QuotaWithheld { unit: key.scope.unit, teams, kept, needed, nodes }
         }
@@ -223,6 +235,7 @@ fn name_budget_unit(unit: &QuotaUnit) -> &'static str {
 
 /// Writes the sentence for one of the blockers that [`find_quota_blockers`] returns.
 pub(super) fn write_quota_reason(f: &mut fmt::Formatter<'_>, blocker: &Blocker) -> fmt::Result {
+    // A limit may be the default for each user, and not this user's own.
     let origin = |is_for_each_user: bool| if is_for_each_user { ", as for each user" } else { "" };
     if let Blocker::RunQuota { nodes: Some(nodes), .. }
     | Blocker::RunBudget { nodes: Some(nodes), .. }
@@ -234,6 +247,7 @@ pub(super) fn write_quota_reason(f: &mut fmt::Formatter<'_>, blocker: &Blocker) 
     match blocker {
         Blocker::RunQuota { key, is_for_each_user, limit, used, needed, nodes, .. } => {
             let is_too_large = needed > limit;
+            // Convert the ledger's steps, such as thousandths of a GPU, to whole units.
             let [limit, used, needed] = [limit, used, needed].map(|steps| to_units(*steps, &key.scope.unit));
             write!(f, "the limit on {key} is {limit}{}", origin(*is_for_each_user))?;
             match (is_too_large, nodes) {

@@ -40,6 +40,9 @@ pub(super) fn compute_raised_allowances(
 
 /// Returns the allowance that lets `account` use `vcpu` more vCPUs for `time`, as far as the exhausted account is
 /// concerned. Its key is that of a lender if the lender's limit is what has to rise.
+///
+/// The exhausted account, `key`, is one that limits `account`, such as its region. An *allowance* has an account's quota
+/// settings, and the `Raise` tells the user which of them changes to what.
 fn raise_one(
     quota: &Quota,
     account: &Account,
@@ -51,12 +54,12 @@ fn raise_one(
     let current = quota.allowance(&key).unwrap_or_default();
     match why {
         Why::Limit { limit, used } => {
-            let shortfall = (used + vcpu).saturating_sub(limit).max(1);
+            let missing_vcpu = (used + vcpu).saturating_sub(limit).max(1);
             let borrowing_limit = current.borrowing_limit.unwrap_or(0);
 
             // A region gets more quota, but a workspace or a team may only borrow more of the region's.
             if key.workspace.is_none() {
-                let nominal = current.nominal + shortfall;
+                let nominal = current.nominal + missing_vcpu;
                 return Some((
                     key,
                     Allowance { nominal, ..current },
@@ -64,20 +67,25 @@ fn raise_one(
                 ));
             }
 
-            let borrowed = borrowing_limit + shortfall;
-            let raise =
-                if current.nominal == 0 { Raise::Limit(borrowed) } else { Raise::Borrowing(borrowed) };
-            Some((key, Allowance { borrowing_limit: Some(borrowed), ..current }, raise))
+            let borrowable_vcpu = borrowing_limit + missing_vcpu;
+            // To an account that owns nothing, its borrowing limit is simply its limit.
+            let raise = if current.nominal == 0 {
+                Raise::Limit(borrowable_vcpu)
+            } else {
+                Raise::Borrowing(borrowable_vcpu)
+            };
+            Some((key, Allowance { borrowing_limit: Some(borrowable_vcpu), ..current }, raise))
         }
         Why::Lent { all, used } => {
-            let shortfall = (used + vcpu).saturating_sub(all).max(1);
-            if let Some(lending) = raise_lending(quota, account, &key, shortfall) {
+            let missing_vcpu = (used + vcpu).saturating_sub(all).max(1);
+            // All `all` vCPUs that accounts share are in use. Prefer that an account lends more of what it keeps idle.
+            if let Some(lending) = raise_lending(quota, account, &key, missing_vcpu) {
                 return Some(lending);
             }
 
             // No other account can lend more, so the region needs more quota.
             let region = quota.allowance(&key)?;
-            let nominal = region.nominal + shortfall;
+            let nominal = region.nominal + missing_vcpu;
             Some((key, Allowance { nominal, ..region }, Raise::Limit(nominal)))
         }
         Why::Budget { budget, .. } => {

@@ -11,6 +11,7 @@ use std::fmt;
 /// Returns a `Blocker::Scattered` if the run `id` is within its guarantee, and only the placement of other owners' runs
 /// keeps it from starting. `found` has the blockers that are already known.
 pub(super) fn find_scattered_runs(state: &State, id: RunId, found: &[Blocker]) -> Option<Blocker> {
+    // There is nothing to explain if other runs are already going to give way.
     let makes_room = |blocker: &Blocker| {
         matches!(
             blocker,
@@ -34,6 +35,8 @@ pub(super) fn find_scattered_runs(state: &State, id: RunId, found: &[Blocker]) -
     let mut fitting_members = 0;
     let mut guaranteed_use: BTreeMap<&str, u64> = BTreeMap::new();
     for node in list_suitable_nodes(state, id, run, pool) {
+        // `holding` is what the run would hold on this node, and `meter` has the guarantees that cover it. Only guarantees of
+        // GPUs are explained here.
         let holding = state.find_holding(id, pool, run.need, members, Some(node));
         if ledger.count_guaranteed(&subject, holding) == 0 {
             continue;

@@ -1,5 +1,8 @@
 //! Finds and formats the blockers that come from sharing a pool: the shares of people, owners and borrowers, protected
 //! runs, yields, and the CPUs and memory that are reserved for GPUs.
+//!
+//! At a checkpoint, a run may *yield* its resources to one that has had less time, *move* to other nodes to make room, or
+//! *shrink* if it is elastic.
 
 use super::blocker::{Blocker, PersonShare};
 use super::fork::IndexedFork;
@@ -128,30 +131,34 @@ fn compare_people(present: &IndexedFork, id: RunId, run: &Run, pool: &Pool) -> B
 pub(super) fn find_gpu_reserve(present: &IndexedFork, id: RunId, run: &Run, pool: &Pool) -> Option<Blocker> {
     let state = present.state();
     let input = present.fork.plan_input();
+    // The exits below mean that no reserve applies: the run takes whole nodes, the pool reserves nothing, or this need may
+    // use the reserve. `share` is the reserve for one GPU, and `spare` what each node has beyond its reserve.
     let Need::Part(need) = run.need else { return None };
-    let share = state.find_run_rules(run.pool, None).find_share_of_gpu()?;
+    let no_run_class = None;
+    let share = state.find_run_rules(run.pool, no_run_class).find_share_of_gpu()?;
     let constraints = PoolConstraints::find(&input, run.pool, state.run_quota())?;
     let spare = constraints.find_spare(run.need)?;
 
     // Count the elements that fit despite the reserve, and note what it leaves on the nodes where it is in the way.
-    let mut allowed = 0;
-    let mut restricted = Vec::new();
+    let mut allowed_elements = 0;
+    let mut left_on_restricted_nodes = Vec::new();
     let hosts = present.index.pool_nodes(run.pool)?.hosts(&run.need);
     for (node, fitting) in hosts.into_iter().filter(|(node, _)| state.fulfils(*node, id)) {
         if let Some(left) = spare.get(&node)
             && left.count_fits(&need) < fitting
         {
-            allowed += u64::from(left.count_fits(&need));
-            restricted.push(left.find_left());
+            allowed_elements += u64::from(left.count_fits(&need));
+            left_on_restricted_nodes.push(left.find_left());
         } else {
-            allowed += u64::from(fitting);
+            allowed_elements += u64::from(fitting);
         }
     }
-    if allowed >= u64::from(run.members()) {
+    if allowed_elements >= u64::from(run.members()) {
         return None;
     }
-    let best = restricted.iter().max()?;
+    let best = left_on_restricted_nodes.iter().max()?;
 
+    // `KeptForGpus` is worded for a run without GPUs. One with a fraction of a GPU gets a sentence of its own.
     if need.gpu_milli > 0 {
         let pool = &pool.settings.name;
         let share = amount(&share);
@@ -164,7 +171,7 @@ pub(super) fn find_gpu_reserve(present: &IndexedFork, id: RunId, run: &Run, pool
         pool: pool.settings.name.clone(),
         need: amount(&need),
         per_gpu: amount(&share),
-        nodes: restricted.len() as u64,
+        nodes: left_on_restricted_nodes.len() as u64,
         best_spare: format_free(best, &need),
     })
 }
@@ -176,9 +183,11 @@ pub(super) fn find_stop_blockers(present: &IndexedFork, id: RunId, run: &Run, po
     let input = present.fork.plan_input();
     let constraints = PoolConstraints::find(&input, run.pool, &copy_ledger(present, id));
     let capacity = UsableCapacity::new(&input, &present.index, (id, run), pool);
+    // The scenario is the pool as it will be once the attempts that are stopping have ended.
     let scenario = capacity.to_scenario(constraints.as_ref());
 
-    // If no stops can make room, ask again without protections to see whether they are the cause.
+    // Find the stops that would make room, assuming that runs save their next checkpoints (`Later`). If there are none, ask
+    // again as if no run were protected from preemption, to see whether protections are the cause.
     let Some(stops) = list_prospective_stops(&scenario, id, StopOutlook::Later) else {
         let stops = list_prospective_stops(&scenario, id, StopOutlook::Unprotected).unwrap_or_default();
         return describe_protections(state, pool, &stops);
@@ -191,12 +200,14 @@ pub(super) fn find_stop_blockers(present: &IndexedFork, id: RunId, run: &Run, po
         let Some(first) = stops.iter().map(|stop| stop.from).min() else { continue };
         let left_ms = first.since(input.now).0;
         let pool = pool.settings.name.clone();
+        // A few runs are named, and `others` counts the rest.
         let (runs, others) = name_stopped_runs(state, &stops);
 
         blockers.push(match rule {
             StopRule::Yield => Blocker::AwaitsYield { pool, runs, others, left_ms },
             StopRule::Move => Blocker::AwaitsMove { pool, runs, others },
             StopRule::Shrink => Blocker::AwaitsShrink { pool, runs, others, left_ms },
+            // `StopRule::Guarantee`: the run's team reclaims what it has lent.
             _ => {
                 let team = state.charged_team(id).to_owned();
                 let teams =

@@ -192,6 +192,9 @@ impl<O: DurationModel> Simulation<O> {
 
     /// Advances to the next decision or external event before `end`, and returns the resulting events. If `is_bounded`, passes
     /// that decide nothing count against `MAX_IDLE_WORK`.
+    ///
+    /// Returns `None` if nothing happens before `end`, or if the simulation gives up on a planner that keeps deciding
+    /// nothing.
     fn step_before(&mut self, end: Millis, is_bounded: bool) -> Option<Vec<Event>> {
         let horizon = self.now().after(HORIZON);
         for _ in 0..MAX_IDLE_PASSES {
@@ -218,7 +221,8 @@ impl<O: DurationModel> Simulation<O> {
                 return Some(self.apply(commands).events);
             }
 
-            // Only the planner has woken up. Its next pass compares all bookings with each other.
+            // Only the planner has woken up. Its next pass compares all bookings with each other, so count the square of
+            // their number as work. The cap allows a few such passes however many bookings there are.
             if is_bounded {
                 self.idle_work += (self.state().bookings().count() as u64).pow(2).min(MAX_IDLE_WORK / 4);
                 if self.is_exhausted() {
@@ -305,6 +309,7 @@ impl<O: DurationModel> Simulation<O> {
                 let domain = self.domains.get(&node)?.clone();
                 Some(Observation::NodePlaced { node, domain })
             }
+            // The provider refuses for the same reason as last time.
             UpcomingEvent::Refused(node) => self.repeat_refusal(node),
             UpcomingEvent::OutOfStock(node) => Some(Observation::NodeRefused {
                 node,
@@ -313,6 +318,8 @@ impl<O: DurationModel> Simulation<O> {
             }),
             UpcomingEvent::Evicted(node, notice) => Some(Observation::NodeEvicted { node, notice }),
             UpcomingEvent::Failed(node) => Some(Observation::NodeFailed { node, reason: "it broke".into() }),
+            // The incarnation changes only when a node's directory is recreated, which is not simulated, so any number will
+            // do.
             UpcomingEvent::Ready(node) => Some(Observation::NodeReady { node, incarnation: 1 }),
             UpcomingEvent::Saved(fence) => {
                 if self.state().attempt(fence)?.stopping.is_some() {
@@ -327,6 +334,7 @@ impl<O: DurationModel> Simulation<O> {
             UpcomingEvent::Ended(fence) => {
                 let attempt = self.state().attempt(fence)?;
                 let end = if attempt.stopping.is_some() { End::Stopped } else { End::Succeeded };
+                // Only the way in which the attempt ends is simulated. Its times and usage are placeholders.
                 let report = Report {
                     fence,
                     end,
@@ -379,6 +387,7 @@ impl<O: DurationModel> Simulation<O> {
 
     /// Schedules the events outside the core that follow from `changes`.
     fn schedule_effects(&mut self, changes: &Changes) {
+        // `outside` is the duration model, which may learn from the events.
         for event in &changes.events {
             self.outside.sees(event, self.present.fork.now);
         }

@@ -57,6 +57,8 @@ impl StartRange {
 
     /// Formats `estimate` as a sentence that also states what the start depends on.
     pub(super) fn sentence(&self, estimate: &Estimate) -> String {
+        // `unknown` is why the duration of a run in `depends_on` is unknown. Without such a run, the estimate itself is
+        // stated.
         let Some(unknown) = self.unknown else { return self.qualify(estimate) };
 
         let runs: Vec<&str> = self.depends_on.iter().map(String::as_str).collect();
@@ -71,6 +73,8 @@ impl StartRange {
             );
         }
 
+        // There is no latest start. The median is stated only if the other run merely gives no time, and the median is over a
+        // second after the earliest start. Otherwise the sentence has only the earliest.
         let start = match (unknown, estimate.p50_ms) {
             (UnknownDuration::NotStated, Some(median)) if median > self.earliest_ms + 1000 => {
                 format!("it should start in about {}, but it may take much longer", format_span(median))
@@ -202,6 +206,7 @@ impl RangeSearch<'_> {
     /// when.
     fn range(&self) -> Option<StartRange> {
         // The latest start is that of the worst future in which the unknown runs never end. It is `None` if any has no start.
+        // `follow` simulates one future with a seed. More seeds than the first matter only if a duration was drawn at random.
         let first = self.follow(UnknownEnds::Never, 1);
         let seeds = if first.is_random { FUTURES } else { 1 };
         let mut latest = first.start;
@@ -215,8 +220,8 @@ impl RangeSearch<'_> {
         // The earliest start is that of the best future in which they end at once.
         let earliest = (1..=seeds).filter_map(|seed| self.follow(UnknownEnds::AtOnce, seed).start).min()?;
 
-        // A range is worth stating only if its bounds differ notably. If the durations are sampled, the estimate already gives
-        // one.
+        // A range is worth stating only if its bounds differ notably. If durations are drawn at random and the start is
+        // bounded, the estimate's percentiles already give a range.
         let is_notably_sooner = |start: Millis| match latest {
             Some(latest) => start.after(Millis(find_tolerance_ms(latest.0))) < latest,
             None => true,
@@ -225,7 +230,8 @@ impl RangeSearch<'_> {
             return None;
         }
 
-        // Name the runs on which the start depends.
+        // `causes` are the runs of unknown duration. The end of one can also delay the start, by letting a run that is ahead
+        // reserve nodes, so raise the latest start for that. Then name those whose end makes the start notably sooner.
         let causes = self.order_causes(causes);
         let latest = latest.and_then(|latest| self.allow_for_earlier_runs(latest, &causes));
         let causes = self.decisive(causes, &is_notably_sooner);
@@ -238,6 +244,7 @@ impl RangeSearch<'_> {
             depends_on: names.collect(),
             unknown: causes.first().map(|(_, why)| *why),
             depends_on_domains: self.durations.guessed_domain,
+            // The callers fill these in.
             depends_on_grace: false,
             may_be_overtaken: false,
             follows_stated_time: false,

@@ -70,6 +70,9 @@ pub fn holding_run(state: &State, parent: RunId, needs: &[Vec<u32>]) -> Option<R
 /// Simulates submitting `parent` now and running its steps. Each step takes its expected time, or ends immediately if
 /// `steps` gives it a result.
 ///
+/// A parent, such as a pipeline, executes nothing itself. `graph` has the dependencies of its steps, which it names by their
+/// positions in `steps`.
+///
 /// # Errors
 /// The reason for which the parent or a step would be refused.
 pub fn dry_run_steps(
@@ -81,6 +84,7 @@ pub fn dry_run_steps(
     let outcome = fork.apply_request(ClientCommand::Submit(Box::new(parent)))?;
     let Outcome::Submitted { run: parent, known } = outcome else { return Err(Refusal::Uncertain) };
     let mut forecast = StepsForecast { known, ..StepsForecast::default() };
+    // The same parent was submitted before, so nothing would be added.
     if known {
         return Ok(forecast);
     }
@@ -92,7 +96,8 @@ pub fn dry_run_steps(
     let mut decided_revision = None;
     let mut used = UsedNodes::default();
     for _ in 0..EFFORT {
-        // Act as the server does for a parent: whenever its children have changed, ask the graph what comes next.
+        // Act as the server does for a parent: whenever its children have changed, ask the graph what comes next. The
+        // revision counts those changes, and is `None` while the parent may not proceed.
         let revision = simulation.state().steered_revision(parent);
         if revision.is_some() && decided_revision != revision {
             decided_revision = revision;
@@ -122,13 +127,16 @@ pub fn dry_run_steps(
         used.update(simulation.state(), parent, simulation.elapsed());
     }
 
+    // Price the nodes for as long as the steps have used them.
     forecast.prices = used.prices(simulation.state(), forecast.ends.is_some());
 
     // If the steps did not end, explain the run that holds them up.
     if forecast.ends.is_none() {
         let waiting = holding_run(simulation.state(), parent, &graph.needs);
         forecast.waiting = waiting.and_then(|run| position(simulation.state(), parent, run));
-        let Advice { reasons, .. } = advise(simulation.into_present(), waiting.unwrap_or(parent), false);
+        let is_submitted = false;
+        let Advice { reasons, .. } =
+            advise(simulation.into_present(), waiting.unwrap_or(parent), is_submitted);
         forecast.advice = as_if_submitted(Advice { reasons, ..Advice::default() });
     }
     Ok(forecast)

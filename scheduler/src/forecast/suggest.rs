@@ -88,7 +88,8 @@ impl<'a> SuggestionSearch<'a> {
         found.extend(self.suggest_expected_time(reasons));
         found.extend(self.suggest_raising_limits());
 
-        // A resubmission would stop the running elements, repeat the finished ones, and cancel dependent runs.
+        // A resubmission would stop the running elements, repeat the finished ones, and cancel dependent runs. So suggest
+        // none for a run that has any of those. `submitted` is `false` in a dry run.
         let has_begun = self.run.elements.counts().waiting < self.run.elements.count();
         let dependents = (self.id, RunId(0))..=(self.id, RunId(u64::MAX));
         let is_awaited = self.present.state().dependents.range(dependents).next().is_some();
@@ -97,6 +98,8 @@ impl<'a> SuggestionSearch<'a> {
             return found;
         }
 
+        // The remaining changes, except that of the priority, submit the run again. Crossing a booking means starting at
+        // once, and being stopped when it begins.
         if reasons.iter().any(|reason| matches!(reason, Blocker::Booked { may_cross: false, .. })) {
             found.extend(self.try_one(Change::CrossBookings));
         }
@@ -211,7 +214,9 @@ impl<'a> SuggestionSearch<'a> {
 
     /// Suggests raising the limits that keep the pool from growing, by as few nodes as possible.
     fn suggest_raising_limits(&mut self) -> Option<Suggestion> {
-        // Double the number of nodes until the run starts. All numbers below `low` are too few.
+        // Double the number of added nodes until the run starts, up to `NODES`. It begins at 0, since only the workspace's
+        // limit may be in the way. All numbers below `low` are too few. `found` has the changes, and the time until the
+        // start.
         let mut low = 0;
         let mut nodes = 0;
         let mut found = loop {
@@ -259,8 +264,9 @@ impl<'a> SuggestionSearch<'a> {
         let mut changes = Vec::new();
 
         // The workspace needs room for the run, and for a gang that goes before it.
-        let kept = self.present.find_blocking_gang(self.id, self.run).map_or(0, |(_, members)| members);
-        let needed = self.run.members() + kept;
+        let reserved_for_gang =
+            self.present.find_blocking_gang(self.id, self.run).map_or(0, |(_, members)| members);
+        let needed = self.run.members() + reserved_for_gang;
         if let Some(workspace) = state.workspace_of(self.run.workspace)
             && workspace.room() < needed
         {
@@ -291,6 +297,7 @@ impl<'a> SuggestionSearch<'a> {
             )?);
         }
 
+        // No limit is in the way, so raising limits cannot help.
         if changes.is_empty() {
             return None;
         }

@@ -69,7 +69,8 @@ fn list_pool_troubles(
         found.push((format!("budget {subject}"), event));
     }
 
-    // A pool at its `max_instances` is not reported, even if something else also prevents its growth.
+    // A pool at its `max_instances` is as large as it is meant to be, so other obstacles are not reported, unless the
+    // provider is failing it.
     let is_full = pool.nodes >= pool.settings.max_instances.max(1) && !state.has_failed(pool);
     let reasons: Vec<String> = blockers.iter().filter_map(obstacle).collect();
     if shortfall > 0 && !is_full && !reasons.is_empty() {
@@ -77,7 +78,8 @@ fn list_pool_troubles(
         found.push((format!("pool {name}"), event));
     }
 
-    // A cordoned node is a problem if it was set aside or its machine is unhealthy, but not if a client has drained it.
+    // A cordoned node is a problem if it is quarantined (set aside) or its machine is unhealthy, but not if a client has
+    // drained it.
     for (_, node) in index.pool_nodes(id).into_iter().flat_map(PoolNodes::cordoned) {
         if let Some(NodePhase::Cordoned { reason, .. }) = state.node(node).map(|node| &node.phase)
             && state.set_aside_until(node).is_some()

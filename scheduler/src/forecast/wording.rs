@@ -109,6 +109,7 @@ impl Blocker {
         fmt::from_fn(|f| self.write_reason(f)).to_string()
     }
 
+    /// Writes the sentence for this blocker without its hint, mostly through the function for its subject.
     fn write_reason(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         use Blocker as B;
         match self {

@@ -13,11 +13,12 @@
 //! 2. The running attempts form **units**, each of which stops as a whole. There are three: `train`, and each element of
 //!    `sweep`. All members of a gang would be one unit.
 //! 3. A **concession** is one way in which a unit may give way, with its rule and its cost. Here each unit has one, to be
-//!    preempted for a higher priority. An elastic unit could also *shrink*, which is milder; a concession that leaves the
-//!    unit fewer members is *graver*.
-//! 4. The solver starts from **seeds**, which are sets of concessions and have nothing to do with chance. The cheapest set
-//!    that makes room on a node is one: both elements for A, and `train` for B. So is each single concession. It adds to a
-//!    seed until the challenger fits on a **scenario**, a copy of the pool, and then takes back what is not needed.
+//!    preempted for a higher priority. An elastic unit could also *shrink*, which is *milder* than stopping it completely. Of
+//!    two concessions of one unit, the one that leaves it fewer members is *graver* than the other.
+//! 4. The solver starts from **seeds**, which are sets of concessions and have nothing to do with chance. There are two kinds
+//!    of seed: the cheapest set that makes room on a node (both elements for A, and `train` for B), and each single
+//!    concession. The solver adds to a seed until the challenger fits on a **scenario**, a copy of the pool, and then takes
+//!    back what is not needed.
 //! 5. The cheapest result wins. The stops here are of the same kind and band, so the work since the last checkpoint
 //!    decides. If `train` has just saved and `sweep` has not, `train` is the victim.
 //! 6. The decision is one `Rearrangement`, which stops `train` and gives `urgent` a **claim** on its places on B. The claim
@@ -28,8 +29,11 @@
 //! it. Such a **takeover** is a concession too, and the cheapest, since it stops nothing.
 //!
 //! With run quotas, the challenger needs quota as well as room, so a stop on another node may help by its quota alone. The
-//! solver also looks there if quota is **intricate**: if it depends on the node, or can get tighter when a run ends. A
-//! **promise** belongs to placement: it keeps quota for a waiting run against later ones, as a reservation keeps nodes.
+//! solver also looks there if quota is **intricate**: if it depends on the node, or can get tighter when a run ends. For
+//! example, a team that owns 8 GPUs and lends none withholds from other teams those that it does not use. While it runs on
+//! all 8, it withholds nothing. When a run of 4 ends, it withholds 4, so the GPUs that came free are of no use to others.
+//!
+//! A **promise** belongs to placement: it keeps quota for a waiting run against later ones, as a reservation keeps nodes.
 //!
 //! `docs/design/placement.md` has the rules in full.
 

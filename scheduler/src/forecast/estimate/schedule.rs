@@ -63,21 +63,26 @@ pub fn forecast_starts(present: &IndexedFork, runs: &BTreeSet<RunId>, steps: u64
 }
 
 /// Simulates several futures, and returns the median starts of `runs` with the attempts of the most typical future.
+///
+/// `steps` bounds the work of each future, and no further one begins once all together have taken that many. With
+/// `follows_arrays`, a future goes on until all elements of each run have started, and not only the next.
 fn simulate(
     present: &IndexedFork,
     runs: &BTreeSet<RunId>,
     steps: u64,
     follows_arrays: bool,
 ) -> ExpectedSchedule {
+    // The model needs one run as its subject, which matters only for guessing the domains of new nodes.
     let durations = LikelyDurations::of(present, runs.first().copied().unwrap_or(RunId(0)));
     let mut futures = Vec::new();
-    let mut spent = 0;
+    let mut total_steps = 0;
     for seed in 1..=u64::from(EstimateEffort::for_people(present).futures) {
         let mut simulation = Simulation::from(present.clone(), durations.seeded(seed));
-        let (future, taken) = record_future(&mut simulation, runs.clone(), steps, follows_arrays);
+        let (future, steps_taken) = record_future(&mut simulation, runs.clone(), steps, follows_arrays);
         futures.push(future);
-        spent += taken;
-        if !simulation.outside().is_random || taken == 0 || spent >= steps {
+        total_steps += steps_taken;
+        // Another seed gives the same future if no duration was drawn at random, or if nothing has happened.
+        if !simulation.outside().is_random || steps_taken == 0 || total_steps >= steps {
             break;
         }
     }
@@ -91,7 +96,8 @@ fn simulate(
     };
     let starts_in: BTreeMap<RunId, Millis> = runs.iter().filter_map(find_median).collect();
 
-    // The typical future is the one whose starts are closest to the medians.
+    // The typical future is the one whose starts are closest to the medians. A missing start counts as `HORIZON`, the end of
+    // all forecasts.
     let measure_distance = |future: &ExpectedSchedule| -> u64 {
         let starts = starts_in.iter();
         starts.map(|(run, median)| future.starts_in.get(run).unwrap_or(&HORIZON).0.abs_diff(median.0)).sum()
@@ -100,7 +106,9 @@ fn simulate(
     ExpectedSchedule { starts_in, ..typical }
 }
 
-/// Follows one future, and returns it with the number of steps that it took.
+/// Follows one future until the `waiting` runs have started, and returns it with the number of steps that it took. Each
+/// advance and each event is a step, and `steps` is their limit. With `follows_arrays`, a run waits until its last element
+/// has started.
 fn record_future(
     simulation: &mut Simulation<LikelyDurations>,
     mut waiting: BTreeSet<RunId>,

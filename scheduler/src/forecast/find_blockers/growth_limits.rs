@@ -41,6 +41,7 @@ pub(in crate::forecast) fn add_growth_limits(
         });
     }
 
+    // A limit on spending is that of the pool or of its account with the provider. `vms` is how many more VMs it allows.
     if let Some(headroom) = state.spending_room(id, now.wall)
         && headroom.vms < shortfall
     {
@@ -57,17 +58,18 @@ pub(in crate::forecast) fn add_growth_limits(
         });
     }
 
-    // If quota is short, also tell whether any is on its way back.
-    let needed = shortfall * u64::from(pool.capacity().vcpu);
-    let exhausted = state.quota().exhausted(&pool.account(), needed, now);
+    // If quota is short, also tell whether any is on its way back, or is lent to runs that cannot be preempted.
+    let needed_vcpu = shortfall * u64::from(pool.capacity().vcpu);
+    let exhausted = state.quota().exhausted(&pool.account(), needed_vcpu, now);
     if !exhausted.is_empty() {
-        reasons
-            .extend(exhausted.into_iter().map(|account| describe_quota(state, account, shortfall, needed)));
+        reasons.extend(
+            exhausted.into_iter().map(|account| describe_quota(state, account, shortfall, needed_vcpu)),
+        );
         add_leaving_quota(state, id, pool, reasons);
         reasons.extend(find_protected_borrowers(state, now, pool));
     }
 
-    // The provider may have refused this pool, or all pools of its kind.
+    // The provider may have refused this pool, or have a shortage that affects a whole VM family, tier or region.
     reasons.extend(boot_failure_blocker(pool, now.time));
     if let Some((source, scarce)) = state.scarce().of(pool) {
         let (region, family) = match source {

@@ -1,4 +1,7 @@
 //! Explains why a serverless run has none of its other offers, and what a higher bound on its price would change.
+//!
+//! A serverless run names no pool. An *offer* is a VM size and tier that could be rented for it, and has a pool of its own.
+//! The run's *bound* is the most that it may pay in an hour.
 
 use crate::duration::format_span;
 use crate::forecast::blocker::Blocker;
@@ -15,7 +18,8 @@ const NAMED_SIZES: usize = 3;
 /// The price below which cents are too coarse to tell a bound from the price that exceeds it.
 const SMALL_PRICE: u64 = 50_000;
 
-/// Returns the reasons of the run `id` that lie beyond its `pool`. There are none unless that holds an offer.
+/// Returns why the run `id` gets no VM of another offer than that of its `pool`. The list is empty unless the run is
+/// serverless.
 pub(super) fn find_offer_reasons(
     present: &mut IndexedFork,
     (id, run): (RunId, &Run),
@@ -25,6 +29,7 @@ pub(super) fn find_offer_reasons(
         return Vec::new();
     }
 
+    // The obstacles depend on what the planner would do now, and it plans only pools that are marked dirty.
     present.index.mark_dirty(run.pool);
     let plan = present.plan();
     let OfferObstacles { out_of_stock, at_limit, booting, kept_for, beyond_bound } =
@@ -32,15 +37,18 @@ pub(super) fn find_offer_reasons(
 
     let state = present.state();
     let mut reasons = Vec::new();
+    // The provider has refused these sizes, or quota or a spending limit has no room for them.
     if !out_of_stock.is_empty() || !at_limit.is_empty() {
         reasons.push(Blocker::OtherOffers { out_of_stock, at_limit });
     }
     if let Some(pool) = booting.and_then(|pool| state.pool(pool)) {
         reasons.push(Blocker::BootingElsewhere { pool: pool.settings.name.clone() });
     }
+    // What could still be rented is kept for a run that is ahead.
     if let Some(earlier) = kept_for.and_then(|run| state.run(run)) {
         reasons.push(Blocker::KeptRental { run: earlier.name.to_string() });
     }
+    // The cheapest size that could be rented now costs too much. `part` is what one element would pay of it.
     if let Some(dear) = beyond_bound {
         reasons.push(Blocker::PriceBound {
             size: dear.size.name,

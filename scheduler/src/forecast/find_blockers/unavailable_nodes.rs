@@ -38,7 +38,8 @@ pub(super) fn add_unavailable_nodes(
     let UnavailableNodes { mut silent, mut drained, mut unfit } =
         list_unavailable_nodes(present, capacity.view.id);
 
-    // A VM also uses up a place in its pool, which a suitable VM could take.
+    // Of joined machines, only those count that the run could use. In a pool of VMs all count, since even an unsuitable VM
+    // takes a place under `max_instances`.
     if present.state().machines().has_pool(capacity.view.id) {
         silent.retain(|node| capacity.could_use(*node));
         drained.retain(|node| capacity.could_use(*node));
@@ -51,6 +52,7 @@ pub(super) fn add_unavailable_nodes(
     if !drained.is_empty() {
         reasons.push(Blocker::NodesDrained { pool: name.clone(), nodes: drained.len() as u64 });
     }
+    // The first unhealthy node serves as an example.
     if let Some((node, machine, why)) = unfit.first() {
         let node = node.to_string();
         let machine = (*machine).to_owned();
@@ -58,6 +60,7 @@ pub(super) fn add_unavailable_nodes(
         reasons.push(Blocker::Unfit { pool: name.clone(), nodes: unfit.len() as u64, node, machine, why });
     }
 
+    // The coming nodes are those that boot. The first has been booting longest.
     if let Some(nodes) = present.index.pool_nodes(capacity.view.id)
         && let Some((since, _)) = nodes.coming().next()
     {

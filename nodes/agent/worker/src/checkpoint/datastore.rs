@@ -3,6 +3,9 @@
 //!
 //! An attempt writes only names with its own number, and deletes none with a higher one. So an attempt that was
 //! superseded cannot harm its successor. Each call runs on a thread of its own, since a store may hang.
+//!
+//! A *record* lists the snapshots that an instance keeps. An *object* is a content in the datastore. A *departed* rank is one
+//! that an elastic run no longer has; rank 0 cleans up its directory.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -163,6 +166,8 @@ impl CheckpointDatastore {
 
     /// Deletes this instance's objects that the acknowledged `record` does not refer to, including those that lost
     /// attempts have left.
+    ///
+    /// Does the same for the departed ranks, and forgets those of which nothing is left.
     pub(super) async fn delete_unused(
         &mut self,
         preparer: &Preparer,
@@ -190,6 +195,7 @@ impl CheckpointDatastore {
                 };
 
                 let mut unused = Vec::from_iter(listing.files().map(|file| file.path.clone()));
+                // `may_delete` spares the objects of later attempts.
                 unused.retain(|name| this.may_delete(name) && !used.contains(&format!("{directory}/{name}")));
                 remote.delete(&unused)?;
             }
@@ -234,6 +240,7 @@ impl CheckpointDatastore {
             let arrived = scratch.0.join("arrived");
 
             for (directory, files) in directories {
+                // Download only the needed files of the directory, which `is_part` asks for.
                 let entries = files
                     .iter()
                     .map(|(name, _)| ListedFile { path: name.clone(), ..ListedFile::default() })
@@ -244,6 +251,7 @@ impl CheckpointDatastore {
 
                 // A datastore verifies nothing, so a file gets its final name only once its digest is right.
                 let paths: Vec<_> = files.iter().map(|(name, _)| arrived.join(name)).collect();
+                // Files are hashed by `map_files`, which is told their total size.
                 let bytes =
                     paths.iter().filter_map(|path| path.metadata().ok()).map(|found| found.len()).sum();
                 let digests = map_files(&paths, bytes, &|path| hash_reader(&mut File::open(path)?))?;

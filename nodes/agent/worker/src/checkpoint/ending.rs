@@ -1,4 +1,7 @@
 //! Stores the last snapshot of an attempt whose command has ended, and decides what that means for the attempt's end.
+//!
+//! The *stable path* is where all attempts of a run find their files. The *saver* takes the snapshots, and its *ledger* is a
+//! file that says what is stored. A *checkpoint record* lists an instance's snapshots.
 
 use std::{fs, sync::Arc};
 
@@ -24,7 +27,8 @@ pub(crate) fn take_back(preparer: &Preparer, finish: &mut Finish) -> bool {
     let folder = preparer.node.attempt(fence);
 
     match preparer.checkpoint_paths().release(finish, &folder) {
-        // The command has succeeded without touching its lent directory, so there is nothing to move.
+        // The command was lent empty directories, and has succeeded without touching them. So there is nothing to move, and
+        // only an existing ledger calls for a last snapshot.
         Ok(true) => return folder.ledger().exists() && finish.keeps_checkpoint,
         Ok(false) => {}
         Err(error) => {
@@ -33,7 +37,8 @@ pub(crate) fn take_back(preparer: &Preparer, finish: &mut Finish) -> bool {
         }
     }
 
-    // The working directory has come back inside the checkpoint directory, and must get its own place again.
+    // Both directories were moved to the stable path as one, and have come back as one. Put the working directory in its own
+    // place again.
     let record = finish.record.clone();
     if let Some(record) = &record
         && (record.stable_work.is_some() || record.checkpoint_dir.is_some())
@@ -48,7 +53,8 @@ pub(crate) fn take_back(preparer: &Preparer, finish: &mut Finish) -> bool {
         }
     }
 
-    // An attempt that has not started has no files, but its preparation may have stored a record.
+    // An attempt that has not started has no files. But its preparation may have stored a checkpoint record, of which the
+    // leader must be told.
     if !finish.ending.has_started() {
         let attempt = preparer.checkpoints.find(fence);
         return attempt.is_some_and(|attempt| locked(&attempt.prepared_record).is_some());
@@ -59,14 +65,16 @@ pub(crate) fn take_back(preparer: &Preparer, finish: &mut Finish) -> bool {
         return false;
     }
 
-    // The working directory matters if another attempt may follow. A retry may also have got another limit, which only the
-    // saver asks for.
+    // The working directory, unless it is empty, matters if another attempt may follow. A gang can restart even after this
+    // member's success. A retry may also have got another limit on the size of its files, which only the saver asks for.
     let may_run_again = finish.ending.end != End::Succeeded || finish.assignment.gang.is_some();
     let is_retry = finish.assignment.attempt > 1;
     if (may_run_again || is_retry) && (record.has_code_files || !folder.is_work_untouched()) {
         return true;
     }
 
+    // Otherwise a snapshot is needed if the program has saved, if a gang must learn that this member has ended in order, or
+    // if there is a ledger. Ranks above 0 resume from the save of rank 0, so their outputs count even without a save.
     let has_entries = |directory| fs::read_dir(directory).is_ok_and(|mut entries| entries.next().is_some());
     let is_secondary_with_outputs = rank(&finish.assignment) > 0 && !record.outputs.is_empty();
     has_entries(record.find_checkpoint_directory(&folder))
@@ -76,10 +84,13 @@ pub(crate) fn take_back(preparer: &Preparer, finish: &mut Finish) -> bool {
 }
 
 /// Stores what a command has left for its next attempt, and adds notes for the user to `finish`.
+///
+/// May also change how the attempt ends: it fails if files are lost, and is queued again if it should start from other files.
 pub(crate) async fn store_last(preparer: &Arc<Preparer>, finish: &mut Finish, announce: &Announce<'_>) {
     let fence = finish.assignment.fence;
     let attempt = preparer.checkpoints.attempt(fence);
 
+    // There are no files, but the preparation may have stored a record, as when it skips a damaged checkpoint.
     if !finish.ending.has_started() {
         if let Some(prepared) = locked(&attempt.prepared_record).take() {
             announce(CheckpointNews::Snapshot(prepared));
@@ -90,7 +101,8 @@ pub(crate) async fn store_last(preparer: &Arc<Preparer>, finish: &mut Finish, an
     let mut saver = attempt.saver.lock().await;
     let mut turn = SaverTurn::new(preparer, fence, &mut saver, announce);
 
-    // A program that has only appended to its restored files has repeated its work, so its files are not stored.
+    // A program that has appended to its restored files without reading them has started over, and has some results twice. So
+    // nothing is stored, and the next attempt starts without those files.
     let has_only_appended = |saver: &mut CheckpointSaver| {
         saver.check_reads()?;
         Ok(saver.restored.are_only_appended_to())
@@ -99,6 +111,7 @@ pub(crate) async fn store_last(preparer: &Arc<Preparer>, finish: &mut Finish, an
         return turn.start_clean(finish).await;
     }
 
+    // A success stands only if all files can be stored.
     if finish.ending.end == End::Succeeded {
         turn.prepare_success(finish).await;
     }
@@ -117,12 +130,14 @@ pub(crate) async fn store_last(preparer: &Arc<Preparer>, finish: &mut Finish, an
         Ok(()) => {
             finish.is_workdir_in_store =
                 turn.saver.as_ref().is_some_and(|saver| saver.has_workdir_in_store());
+            // If the restored files have probably made this attempt fail, let the next one start from others.
             turn.recover(finish).await;
         }
         // The checkpoint may be the run's model, so losing it fails the run. A retry resumes from the previous checkpoint.
         Err(error) => finish.lose_files(Note::detail(format!("the last checkpoint was not stored: {error}"))),
     }
 
+    // Pass on the saver's warnings, and warn of a file that may have some results twice.
     if let Some(saver) = saver.as_ref() {
         finish.notes.extend(saver.notes.values().cloned());
         if let Some(file) = saver.restored.find_repeated_file().map(describe_path) {

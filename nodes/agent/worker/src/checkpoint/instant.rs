@@ -3,6 +3,9 @@
 //! The directory is listed, the files that are not stored yet are captured, and the directory is listed again. If both
 //! listings are equal, the directory did not change in between. Otherwise the snapshot is retried, as a last resort
 //! while the command is frozen.
+//!
+//! A *save* is the state that a program writes in order to resume. A *stamp* is the metadata by which a change of a file is
+//! noticed. *Mapped* files are written through `mmap`, which may leave their stamps unchanged.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -68,6 +71,10 @@ enum TryOutcome {
 impl CheckpointSaver {
     /// Takes a snapshot while the command runs. Returns `None` if no consistent snapshot can be taken now, as during a
     /// save.
+    ///
+    /// `command` is the command's process id, if known. `is_declared` is whether the program has announced that its save is
+    /// complete. The result has the listing, the snapshot, and an *overdue* file, if any: one that has been unfinished for so
+    /// long that it is taken as it is.
     pub(super) fn take_instant(
         &mut self,
         command: Option<u32>,
@@ -87,13 +94,17 @@ impl CheckpointSaver {
             Some(command) => self.refresh_mapped(command)?,
             None => 0,
         };
+        // Try without a freeze first.
         let mut outcome = self.try_freely(&mut tries)?;
 
-        // Freezing does not help with a shared directory, because other nodes write to it too.
+        // `freeze_due` keeps freezes rare. They do not help with a directory that all instances share, because other nodes
+        // write to it too.
         let may_freeze = Instant::now() >= self.freeze_due && self.ledger.shared_directory.is_none();
         let needs_freeze = match outcome {
-            // Listings cannot show that a mapped file has changed during its copy.
+            // Listings cannot show that a mapped file has changed during its copy. So copy it again during a freeze, unless
+            // its size would make that too long.
             TryOutcome::Verified(_) => mapped_bytes > 0 && mapped_bytes <= MAX_FROZEN_BYTES,
+            // The files have changed during every try.
             TryOutcome::Moved => true,
             TryOutcome::SaveInProgress => false,
         };
@@ -103,10 +114,12 @@ impl CheckpointSaver {
         }
 
         let TryOutcome::Verified(listing) = outcome else { return Ok(None) };
+        // Outputs may still grow, so take them as far as they are written.
         self.add_outputs(&mut tries.snapshot, CaptureMethod::Prefix)?;
         drop(acting);
 
-        // A program that has declared its save waits for the snapshot, so its files are as still as during a freeze.
+        // Warn if mapped files were copied while the program could write. One that has declared its save waits for the
+        // snapshot, so its files are as still as during a freeze.
         if !is_declared && !freezes {
             self.warn_of_moving_copy();
         }
@@ -199,13 +212,16 @@ impl CheckpointSaver {
     }
 
     /// Lists the files, captures those that have changed, and lists them again to see whether they have stayed as they were.
+    ///
+    /// Returns `Moved` if they have not, or if `deadline`, the end of a freeze, has passed. The captured files stay in
+    /// `tries.snapshot` for the next try.
     fn try_once(&mut self, tries: &mut InstantTries, deadline: Option<Instant>) -> io::Result<TryOutcome> {
         let mut listing = DirectoryListing::read(&self.folder, &self.ledger)?;
         let stored = self.list_stored();
         let changed = self.list_changed(&listing.stamps, &stored);
 
         if tries.is_running {
-            // Leave a save in progress alone, unless it is overdue.
+            // Leave a save in progress alone, unless it is overdue: unfinished for so long that it is taken as it is.
             let device = fs::metadata(self.folder.root())?.dev();
             let open = match tries.command {
                 Some(command) => list_open_files(command, device)?,
@@ -219,13 +235,15 @@ impl CheckpointSaver {
                 WriteVerdict::InProgress | WriteVerdict::AtRest => {}
             }
 
-            // Wait until the newest change is a tick old, so that any further write gets another timestamp.
+            // Wait until the newest change is one tick of the kernel's clock old, so that any further write gets another
+            // timestamp.
             let times = listing.stamps.values().map(|stamp| stamp.modified).chain([listing.modified]);
             let youngest = times.filter_map(measure_age).min();
             thread::sleep(TICK.saturating_sub(youngest.unwrap_or(TICK)));
         }
 
-        // Capture the changed files, and the logs last. Each try captures mapped files anew, since stamps miss their changes.
+        // Capture the changed files. The logs of the working directory are put aside, to be taken as far as they are written,
+        // so that a busy log needs no freeze. Each try captures mapped files anew, since stamps miss their changes.
         tries.snapshot.files.retain(|path, _| !self.mapped.contains(path));
         let mut is_complete = true;
         let mut logs = Vec::new();
@@ -243,6 +261,7 @@ impl CheckpointSaver {
                 return Ok(TryOutcome::Moved);
             }
         }
+        // This gives `None` if a log has been replaced.
         let Some(logs) = self.capture_logs(&mut tries.snapshot, &logs)? else { return Ok(TryOutcome::Moved) };
 
         // The second listing must equal the first, except that a log may have grown beyond its captured part.
@@ -257,6 +276,7 @@ impl CheckpointSaver {
             return Ok(TryOutcome::Moved);
         }
 
+        // Drop the versions from earlier tries that are out of date.
         tries.snapshot.files.retain(|path, file| listing.stamps.get(path) == Some(&file.stamp));
         tries.snapshot.stamps = listing.stamps.clone();
         Ok(TryOutcome::Verified(listing))

@@ -1,4 +1,8 @@
 //! Makes the last snapshot of a command that has ended. The functions in this module block.
+//!
+//! A *save* is the state that a program writes in order to resume; it may *declare* one complete with a marker file. A
+//! *stamp* is the metadata by which a change of a file is noticed. The *record* lists the stored snapshots, and a *session*
+//! is an interactive run.
 
 use tidegate_spec::RemoteStore;
 use tidegate_store::checkpoint::{SaveStatus, SavedRole, WORKING_COPY, looks_like_save};
@@ -28,6 +32,9 @@ pub(super) fn needs_closing_record(assignment: &Assignment, end: &End) -> bool {
 
 impl CheckpointSaver {
     /// Makes the final save of a command that has ended, which consists of all the files that the command has left.
+    ///
+    /// Returns what is to be uploaded, which may be a record without a new save, or `None` if the stored record needs no
+    /// change.
     pub(super) fn save_final(&mut self, ending: &AttemptEnding) -> Result<Option<NewSave>, CheckpointError> {
         if self.ledger.record.is_session {
             return self.mirror_final();
@@ -35,6 +42,8 @@ impl CheckpointSaver {
         let has_succeeded = ending.end == End::Succeeded;
         self.note_end(ending);
 
+        // Catch up on a last declaration and on which files are code. `cut` is a file that the command's end has left half
+        // written.
         self.read_marker()?;
         self.refresh_code()?;
         let (listing, snapshot, cut) = self.take_final(ending)?;
@@ -43,17 +52,22 @@ impl CheckpointSaver {
         // A program that declares its saves has vouched for nothing that it has written since the last one.
         let is_declared = self.check_declaration(&listing);
         let has_declared_before = !has_succeeded && !is_declared && self.count_declarations().is_some();
-        let undeclared = if has_declared_before { self.find_changed_state(&listing.stamps) } else { None };
+        let undeclared_file =
+            if has_declared_before { self.find_changed_state(&listing.stamps) } else { None };
 
-        // Results that are newer than the declared save would not agree with the position in it.
-        let is_ahead = has_declared_before && undeclared.is_none() && self.has_new_work(&listing.stamps);
+        // If only the working directory has changed since, store nothing: a program that resumes from the declared save would
+        // find results of steps that it has yet to do.
+        let has_results_beyond_save =
+            has_declared_before && undeclared_file.is_none() && self.has_new_work(&listing.stamps);
 
         self.warn_of_kept_cut_file(cut.as_deref(), has_succeeded, &snapshot.stamps);
+        // Say whether the save is whole. It is `Settled` if the command has ended by itself, and `Unknown` if it may have
+        // been stopped between two files.
         let status = if has_succeeded {
             SaveStatus::Settled
         } else if is_declared {
             self.declare()
-        } else if let Some(path) = undeclared.or(cut) {
+        } else if let Some(path) = undeclared_file.or(cut) {
             SaveStatus::Unfinished(path)
         } else if matches!(ending.end, End::Exited { .. } | End::GivenBack { .. }) {
             SaveStatus::Settled
@@ -61,8 +75,9 @@ impl CheckpointSaver {
             SaveStatus::Unknown
         };
 
-        // Even unchanged files are judged again if the last save had a gap or was skipped. How the command has ended may show
-        // that it is whole.
+        // Even unchanged files are judged again if the last snapshot seemed to lack a file of its save (a gap), or counts as
+        // unfinished. How the command has ended may show that it is whole. A program that has asked for its next attempt
+        // expects its files too.
         let is_skipped = self.ledger.record.saves.first().is_some_and(|save| save.status.is_unfinished());
         let has_news = snapshot.stamps != self.ledger.stamps
             || self.ledger.watch.gap().is_some()
@@ -70,7 +85,10 @@ impl CheckpointSaver {
             || self.ledger.record.has_requeued_itself;
         self.last_stamps = Some(snapshot.stamps.clone());
 
-        if !is_ahead && self.is_needed(&snapshot.stamps) && (has_succeeded || is_declared || has_news) {
+        if !has_results_beyond_save
+            && self.is_needed(&snapshot.stamps)
+            && (has_succeeded || is_declared || has_news)
+        {
             let pending = self.classify(snapshot, status, self.checked, CommandState::Ended(ending));
             self.warn_of_cut_save(&pending);
             let new = self.make_save(pending, Some(&ending.end))?;
@@ -78,12 +96,14 @@ impl CheckpointSaver {
                 return Ok(new);
             }
 
-            // The save was dropped, but the record must still say whether the outputs have arrived.
+            // The save was dropped because it would lose stored state. But the record names an output as not uploaded, which
+            // must be brought up to date.
             let empty = self.folder.act_as_owner().and_then(|_acting| Snapshot::new(self.folder.linked()))?;
             return self.close_record(empty);
         }
 
-        // There is nothing to save, but the next attempt may need to know that this one has ended in order.
+        // There is nothing to save. A record may still have to tell a gang's next attempt that no part of a save was lost
+        // with this node, or whether an output has been uploaded after all.
         let must_close =
             needs_closing_record(&self.attempt.assignment, &ending.end) && !self.ledger.is_shared;
         if must_close || self.ledger.record.unsent_output.is_some() {

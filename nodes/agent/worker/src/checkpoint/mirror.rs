@@ -2,6 +2,10 @@
 //!
 //! A person's files do not belong together as those of a save do. So a file that is being written holds up no other,
 //! nothing is frozen, and no snapshot is judged.
+//!
+//! A *session* is an interactive run. A *pass* here is one round of copying, and a *stamp* is the metadata by which a change
+//! of a file is noticed. The *ledger* notes what is stored. *Mapped* files are written through `mmap`, and `command` is a
+//! process id.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -77,6 +81,8 @@ impl CheckpointSaver {
         command: Option<u32>,
     ) -> Result<Option<NewSave>, CheckpointError> {
         let started = Instant::now();
+        // A periodic pass puts off files that are being written. That must not happen if `tidegate checkpoint` has left its
+        // marker file and waits, or if the controllers have lost a stored file, which would then count as deleted.
         let marker = self.folder.checkpoint_marker();
         let pass = if marker.exists() {
             MirrorPass::Declared
@@ -95,8 +101,10 @@ impl CheckpointSaver {
 
         let new = self.mirror_directory(pass, command)?;
         self.mirror.lacks_files = false;
+        // Pause in proportion to the work, so that copying takes a small part of the time.
         self.mirror.due = Some(Instant::now() + MAX_PAUSE.min(started.elapsed() * PAUSE_FACTOR));
 
+        // This lets `tidegate checkpoint` return.
         if pass == MirrorPass::Declared {
             ignore_absent(fs::remove_file(marker))?;
         }
@@ -123,6 +131,7 @@ impl CheckpointSaver {
         }
         let (snapshot, SessionListing { modes, skipped, kept, .. }) = self.capture_files(pass, command)?;
 
+        // If the listing has skipped paths, stored files that it lacks are not deleted. `kept` is one of them.
         if let Some(path) = kept {
             let text = format!(
                 "`{path:.300}` is gone, but stays stored like all deleted files, because it may have moved to where nothing is stored"
@@ -133,9 +142,11 @@ impl CheckpointSaver {
             self.warn_once(&path, Note::incomplete(format!("`{path:.300}` is not stored: {reason}")));
         }
 
-        // The first pass stores even an unchanged directory, so that the session has files of its own from its start.
+        // A declared or final pass stores even an unchanged directory. So does the first, at which the ledger has no
+        // `content` yet, so that the session has files of its own from its start.
         let is_needed =
             matches!(pass, MirrorPass::Declared | MirrorPass::Final) || self.ledger.content.is_none();
+        // A change of permission bits (`modes`) shows in no stamp.
         let has_news = !snapshot.files.is_empty()
             || snapshot.stamps != self.ledger.stamps
             || self.ledger.record.all().next().is_some_and(|stored| modes.differ_from(&stored.entries));
@@ -143,6 +154,8 @@ impl CheckpointSaver {
             return Ok(None);
         }
 
+        // Hash the files, and add the snapshot to the record. A declared one becomes a numbered save, and any other counts as
+        // complete.
         let status = if pass == MirrorPass::Declared { self.declare() } else { SaveStatus::Settled };
         let (mut new, mut save) = self.read_snapshot(snapshot, status, pass == MirrorPass::Final)?;
         modes.apply_to(&mut save.entries);
@@ -186,6 +199,7 @@ impl CheckpointSaver {
 
         let mut changed: FileStamps = listing.stamps.clone();
         changed.retain(|path, stamp| stamp.is_file() && stored.get(path) != Some(stamp));
+        // `waiting` has the time since which each changed file has been put off, because it is still being written.
         self.mirror.waiting.retain(|path, _| changed.contains_key(path));
 
         if !changed.is_empty()
@@ -217,16 +231,19 @@ impl CheckpointSaver {
             };
         }
 
+        // If the listing is incomplete, a stored file that it lacks must not count as deleted.
         listing.keep_unlisted(&stored);
         snapshot.files.retain(|path, _| listing.stamps.contains_key(path));
         snapshot.stamps = std::mem::take(&mut listing.stamps);
 
+        // While the session runs, its outputs may grow, so they are taken as far as they are written.
         let method = if pass == MirrorPass::Final { CaptureMethod::Link } else { CaptureMethod::Prefix };
         self.add_outputs(&mut snapshot, method)?;
         Ok((snapshot, listing))
     }
 
-    /// Returns `false` if the file has changed meanwhile.
+    /// Adds the version `stamp` of the file at `path` to `snapshot`, as a copy or a hard link. Returns `false` if the file
+    /// has changed meanwhile.
     fn capture_file(
         &self,
         snapshot: &mut Snapshot,
@@ -235,9 +252,11 @@ impl CheckpointSaver {
         pass: MirrorPass,
     ) -> io::Result<bool> {
         let place = self.ledger.resolve(&self.folder, path);
-        // A link to an unreadable file would fail the whole snapshot later.
+        // Test that the file, log or not, can be opened. A link to an unreadable file would fail the whole snapshot later.
         open_log(&place)?;
 
+        // A link saves disk space, but does not preserve a file that is changed in place, as overwritten and mapped files
+        // are. A small file is cheap to copy. At the final pass nothing writes any more, so links are safe.
         let must_copy = stamp.size <= MAX_COPIED_BYTES
             || self.overwritten.contains(path)
             || self.mirror.mapped.contains(path);
@@ -246,6 +265,7 @@ impl CheckpointSaver {
         } else if must_copy {
             CaptureMethod::Copy
         } else if SavedRole::of(path) == SavedRole::Log {
+            // A link of which only the present length is read, since a log only grows.
             CaptureMethod::Prefix
         } else {
             CaptureMethod::Link

@@ -1,4 +1,8 @@
 //! Turns a snapshot into a save, and collects the contents that have to be sent.
+//!
+//! A *stamp* is the metadata by which a change of a file is noticed. The *ledger* has the stamps of the stored files, and the
+//! *record*, which lists the stored snapshots. An *object* is the path of a content in a datastore. The *shared directory* is
+//! a checkpoint directory there, which all instances use in place.
 
 use std::{
     collections::BTreeMap,
@@ -89,6 +93,7 @@ impl CheckpointSaver {
         snapshot: &'a Snapshot,
         status: SaveStatus,
     ) -> (CheckpointSave, Vec<&'a String>) {
+        // Index the entries of the newest stored snapshot by path.
         let newest = self.ledger.record.all().take(1).flat_map(|save| &save.entries);
         let newest: BTreeMap<&String, &SavedEntry> = newest.map(|entry| (&entry.path, entry)).collect();
 
@@ -96,6 +101,7 @@ impl CheckpointSaver {
         let mut logs = Vec::new();
         for (path, stamp) in &snapshot.stamps {
             let kind = match stamp.kind.clone() {
+                // These have nothing to store.
                 StampKind::Unsupported | StampKind::Deleted | StampKind::Omitted => continue,
                 StampKind::Directory => TreeKind::Dir,
                 StampKind::Link { target } => TreeKind::Symlink { target },
@@ -104,6 +110,7 @@ impl CheckpointSaver {
                 }
             };
 
+            // An unchanged file and a grown log keep their stored entries.
             let before = newest.get(path).copied();
             if let Some(before) = before
                 && (before.modified == stamp.modified || self.ledger.stamps.get(path) == Some(stamp))
@@ -201,6 +208,7 @@ impl CheckpointSaver {
                 StampKind::Unsupported | StampKind::Deleted | StampKind::Omitted => continue,
                 StampKind::Directory => (TreeKind::Dir, None),
                 StampKind::Link { target } => {
+                    // A link must work in the next attempt too, whose directories may have other paths.
                     let target =
                         self.make_relative(&path, target).unwrap_or_else(|| self.make_portable(target));
                     (TreeKind::Symlink { target }, None)
@@ -214,8 +222,9 @@ impl CheckpointSaver {
                 }
             };
 
-            // Keep the previous entry of a file that was read again but is unchanged. This happens for files of another
-            // run, and for databases after the command exits.
+            // Keep the previous entry of a file that was read again but is unchanged, so that it does not count as newly
+            // written. This happens for files of another run, whose writer is `OTHER_RUN` in place of a rank, and for
+            // databases after the command exits.
             if let Some(before) = before
                 && [OTHER_RUN, writer].contains(&before.writer)
                 && before.kind == kind
@@ -304,6 +313,8 @@ impl NewSave {
 
     /// Adds a file's content to the upload, unless it is already in `stored`. Returns the content's path in the
     /// datastore, or `None` if it goes to the controllers.
+    ///
+    /// `stored` maps each known digest to such a result, and gains this content.
     fn add(
         &mut self,
         path: &str,
@@ -315,6 +326,8 @@ impl NewSave {
         }
 
         let object = match &self.ledger.datastore {
+            // The file is in the shared directory, and so in the datastore already. The program may delete it, so no other
+            // entry may refer to it through `stored`.
             Some(datastore) if method == CaptureMethod::InPlace => {
                 return Ok(Some(format!("{}/{path}", datastore.shared_directory())));
             }

@@ -97,7 +97,9 @@ impl SaveSearch {
     }
 }
 
-/// Returns the newest save among the entries that are `wanted`.
+/// Guesses the save to load among the entries that are `wanted`. The candidate with the strongest `SaveEvidence` wins, and
+/// among equals the newest. From weak to strong, the evidence is: the place, the name, a side model (such as the best one, or
+/// an optimizer), a model, a model named like a save, a model named `last`, and a sealed directory.
 fn infer<'a>(snapshot: &'a CheckpointSave, wanted: &dyn Fn(&SavedEntry) -> bool) -> Option<NewestSave<'a>> {
     let is_declared = matches!(snapshot.status, SaveStatus::Declared(_));
 
@@ -106,11 +108,14 @@ fn infer<'a>(snapshot: &'a CheckpointSave, wanted: &dyn Fn(&SavedEntry) -> bool)
     let mut steps: BTreeMap<&str, Vec<Option<NewestSave<'a>>>> = BTreeMap::new();
     for entry in snapshot.entries.iter().filter(|entry| wanted(entry) && may_be_state(entry)) {
         let SavedEntry { path, modified, .. } = entry;
+        // A directory is sealed if it has the file that a training library writes last.
         if let Some(path) = find_sealed_directory(path) {
             candidates.push(NewestSave { evidence: SaveEvidence::Sealed, modified: *modified, path });
             continue;
         }
 
+        // If the name says nothing, a file still counts if it is state in the checkpoint directory, or if the program has
+        // declared this snapshot to be a save.
         let by_place = (is_declared || entry.can_make_save()).then_some(SaveEvidence::Place);
         let found =
             judge_name(path).or(by_place).map(|evidence| NewestSave { evidence, modified: *modified, path });
@@ -123,10 +128,12 @@ fn infer<'a>(snapshot: &'a CheckpointSave, wanted: &dyn Fn(&SavedEntry) -> bool)
     // The directory of a step is one candidate, which is rated by its best file.
     for (step, files) in steps {
         let Some(main) = files.iter().flatten().max() else { continue };
-        // An experiment may have a name such as `epoch100`, but only it has a last model.
+        // The file itself is the save if it is alone. So is a model named `last`: its directory is then no step, but an
+        // experiment with a name such as `epoch100`.
         if files.len() == 1 || main.evidence == SaveEvidence::LastModel {
             candidates.push(*main);
         } else if main.evidence >= SaveEvidence::SideModel {
+            // The directory holds a model, and is itself named like a save.
             candidates.push(NewestSave { evidence: SaveEvidence::NamedModel, path: step, ..*main });
         } else {
             candidates.push(NewestSave { path: step, ..*main });

@@ -1,4 +1,7 @@
 //! Decides when a snapshot is due. A save is stored at once, and other changes only as often as that costs little.
+//!
+//! A *save* is the state that a program writes in order to resume, and a *snapshot* is the node's copy of all the run's
+//! files. A file's *stamp* is the metadata by which a change is noticed.
 
 use std::{
     io,
@@ -112,13 +115,23 @@ impl SnapshotPace {
 
 impl CheckpointSaver {
     /// Returns the occasion for a snapshot of the files with `stamps`, if one is worth taking now.
+    ///
+    /// Each kind of file has a timer in `self.pace`, before which its changes cause no snapshot. The timers limit the cost of
+    /// snapshots, and restart after each one. Changed files are `Quiet` if their last write is `QUIET` ago, and otherwise
+    /// `Busy`. `Occasion::Save` stands for all that a next attempt may need, logs included: unlike with `Work`, the user is
+    /// warned if the snapshot keeps being put off.
+    ///
+    /// Also notes in `self.pace` whether a save has changed, and since when ordinary files are busy.
     pub(super) fn find_occasion(&mut self, stamps: &FileStamps) -> io::Result<Option<Occasion>> {
+        // `save` and `logs` are in the checkpoint directory. `models` are files elsewhere that are named like saves, and
+        // `work` is the rest of the working directory.
         let PendingChanges { save, logs, models, work } = self.find_changes(stamps);
         let now = Instant::now();
         let had_new_state = self.pace.had_new_state;
         self.pace.had_new_state = save != ChangeState::None || models != ChangeState::None;
 
-        // If writes never pause, snapshot on even seconds, so that all instances capture the same save.
+        // Busy files get one check's time to become quiet. After that, they are taken on an even second of the wall clock, so
+        // that all members of a gang capture the same save.
         let second = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_secs();
         let is_ready = |change| match change {
             ChangeState::None => false,
@@ -126,29 +139,37 @@ impl CheckpointSaver {
             ChangeState::Busy => had_new_state && second.is_multiple_of(2),
         };
 
-        // A save in the checkpoint directory waits for no pause, and no other change causes a snapshot before it is ready.
+        // A save in the checkpoint directory has no timer. Until it is ready, no other change causes a snapshot.
         if save != ChangeState::None {
             return Ok(is_ready(save).then_some(Occasion::Save));
         }
+
+        // The last snapshot counts as unfinished if a file of its save seemed still to come. From `review_due` on, that file
+        // is no longer expected, so the same files are taken and judged again.
         if self.review_due.is_some_and(|due| read_clock() >= due) {
             return Ok(Some(Occasion::Save));
         }
 
-        // Saves elsewhere, logs, mapped files and outputs wait for their pauses.
+        // Saves elsewhere, logs, memory-mapped files and outputs wait for their timers.
         if models != ChangeState::None && now >= self.pace.models_due {
             return Ok(is_ready(models).then_some(Occasion::Save));
         }
         if now >= self.pace.logs_due {
-            let has_mapped = !self.mapped.is_empty() && now >= self.pace.models_due;
+            // Writes through `mmap` may not change a stamp, so such files are stored whenever both timers have run out.
+            let are_mapped_files_due = !self.mapped.is_empty() && now >= self.pace.models_due;
+
+            // A member other than rank 0 may resume from the save of rank 0 and write none itself. So a change of its outputs
+            // must be enough for a snapshot.
             if logs != ChangeState::None
-                || has_mapped
+                || are_mapped_files_due
                 || (self.is_secondary_rank() && self.have_outputs_changed()?)
             {
                 return Ok(Some(Occasion::Save));
             }
         }
 
-        // Ordinary files come last. If they never rest, their snapshot needs a freeze, which has to be rare and short.
+        // Ordinary files come last. If they stay busy, the command must be frozen for their snapshot. That has to be rare and
+        // short, so it is done only after `BUSY_INTERVAL`, and only if the files are quick to list.
         let is_due = match work {
             ChangeState::None => false,
             ChangeState::Quiet => true,

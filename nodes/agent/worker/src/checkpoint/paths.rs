@@ -139,6 +139,10 @@ impl CheckpointPaths {
     }
 
     /// Makes the directory `checkpoint` of an attempt's folder appear at the run's stable path. Blocks.
+    ///
+    /// Returns where the command finds the directory, with a warning (`caveat`) if programs may notice a difference.
+    /// `has_image` is whether the command runs in a container, for which the launcher mounts it. `account` is the command's
+    /// Unix user.
     pub(super) fn claim(
         &self,
         assignment: &Assignment,
@@ -153,6 +157,7 @@ impl CheckpointPaths {
         }
 
         // Try to move the directory to the path. A later attempt waits a little for its predecessor to leave it.
+        // Members of a gang on one machine have the same path. The lowest rank gets it, and the others are guests.
         let is_guest = shares_machine_with_lower_rank(assignment);
         let started = Instant::now();
         let error = loop {
@@ -179,6 +184,7 @@ impl CheckpointPaths {
         if self.can_mount() {
             let caveat =
                 format!("the usual path of the checkpoint directory is only a link ({why}), {CONSEQUENCE}");
+            // A guest needs no warning, since rank 0 is the one that writes the path into checkpoints.
             let caveat = if is_guest { None } else { Some(caveat) };
             return CheckpointPlace { caveat, ..CheckpointPlace::by_launcher(folder.checkpoint(), path) };
         }
@@ -239,17 +245,22 @@ impl CheckpointPaths {
 
     /// Moves an attempt's checkpoint directory to the stable path `name`. Fails with `AlreadyExists` if another attempt has it.
     fn move_out(&self, name: &str, folder: &AttemptFolder, account: Option<&UnixAccount>) -> io::Result<()> {
+        // The directory goes to `moved`, and the command uses `shown`. They are equal unless the stable path is on another
+        // file system.
         let holder = self.holder(name);
         let moved = self.home.join(name);
         let shown = self.shown.join(name);
 
-        // A lent directory has no holder at first, so only its processes show that it is in use.
+        // An empty directory that was lent to a short run has no holder file at first, so only its processes show that it is
+        // in use.
         if moved.exists() && !holder.exists() && is_in_use(&shown) {
             return Err(io::ErrorKind::AlreadyExists.into());
         }
+        // Create the holder file, which acts as a lock. It is removed below if the move fails.
         self.hold(name, folder)?;
 
         let move_there = || -> io::Result<()> {
+            // The command runs as another Unix user, who must own the directory and be able to reach it.
             if let Some(account) = account {
                 give(&folder.checkpoint(), &account.as_file_user())?;
                 self.home.ancestors().take(2).try_for_each(make_traversable)?;

@@ -2,6 +2,9 @@
 //!
 //! The core knows nothing of this. The attempt stores a record that makes every instance choose the other checkpoint,
 //! and is then given back, which costs no retry.
+//!
+//! A *record* lists an instance's snapshots; its `earlier` ones are the checkpoint that the attempt resumed from and the one
+//! before. To be *given back* is to be queued again.
 
 use std::io::{Read, Seek, SeekFrom};
 
@@ -38,10 +41,12 @@ impl ResumeRecovery {
     pub(super) fn choose(saver: &CheckpointSaver, finish: &Finish) -> Option<Self> {
         let Finish { ending, assignment, .. } = finish;
         let record = &saver.ledger.record;
+        // A session, which is interactive, has only copies of files, and no saves to go back to.
         if record.is_session {
             return None;
         }
 
+        // Count only failures that a bad checkpoint could cause. `UNSENT` is the exit code for a failed upload or mount.
         let has_failed = match ending.end {
             End::Exited { code } => code != UNSENT,
             End::Signaled { out_of_memory, .. } => !out_of_memory,
@@ -49,6 +54,7 @@ impl ResumeRecovery {
         };
         let is_early = ending.ended.0.saturating_sub(ending.started.0) < EARLY_FAILURE_US;
         let has_resumed = assignment.checkpoint.is_some() && !record.earlier.is_empty();
+        // A directory that all instances share has no earlier versions.
         if !has_failed || !is_early || !has_resumed || saver.ledger.is_shared || record.has_saved() {
             return None;
         }
@@ -65,6 +71,8 @@ impl ResumeRecovery {
             return None;
         }
 
+        // A checkpoint is set aside if the run has already gone back from it. That has not helped, so return to it. Otherwise
+        // go back if the checkpoint is a likely cause, or else only advise the user.
         if record.set_aside.is_some() {
             Some(Self::Return)
         } else if record.can_go_back() {
@@ -100,7 +108,7 @@ impl ResumeRecovery {
             Self::Return => {
                 "it also failed with the previous checkpoint, so a further attempt resumes from the newer one again".to_owned()
             }
-            // A snapshot without a mark has files, but no save.
+            // A mark describes the program's last save in a snapshot. Without one, the snapshot has files, but no save.
             Self::Advise if record.earlier.first().is_some_and(|save| save.mark.is_none()) => format!(
                 "it started with the files of its earlier attempt; if those are the cause, `tidegate run retry {run} \
                  --checkpoint none` starts from the beginning"

@@ -1,4 +1,7 @@
 //! Sends the files of an attempt's saves again to a leader that lacks them, as one does that was restored from a backup.
+//!
+//! The *record* lists an instance's snapshots, or saves. The *ledger* holds it, with its id (`content`) and the *stamps*, by
+//! which changes of the stored files are noticed. A *session* is an interactive run.
 
 use std::{collections::BTreeSet, io::Read};
 
@@ -31,6 +34,9 @@ impl SaverTurn<'_> {
     }
 
     /// Sends the `missing` contents that this node still has, with a record that leaves out the saves which need any other.
+    ///
+    /// Fails with `LostByControllers` if the newest save is among those left out. The next snapshot then stores its files
+    /// anew.
     async fn resend(&mut self, missing: BTreeSet<Digest>) -> Result<(), CheckpointError> {
         tracing::info!(files = missing.len(), "sending the files of a checkpoint that the leader lacks");
 
@@ -43,6 +49,8 @@ impl SaverTurn<'_> {
             }
         }
 
+        // Drop the saves with lost contents from a copy of the ledger. If a record remains to be sent, encode it into
+        // `contents`.
         let rebuild = move |saver: &mut CheckpointSaver| {
             let mut ledger = saver.ledger.clone();
             let lost_path = ledger.forget_contents(&lost);
@@ -54,6 +62,7 @@ impl SaverTurn<'_> {
         let (ledger, lost_path, contents) = self.with(rebuild).await?;
         self.preparer.remote.put(&contents).await?;
 
+        // The upload has succeeded, so adopt the copy, and tell the leader of its record.
         let news = ledger.describe_record();
         let is_whole = lost_path.is_none();
         self.with(move |saver| Ok(saver.adopt_resent(ledger, is_whole)?)).await?;
@@ -132,18 +141,21 @@ impl CheckpointLedger {
         if record.is_session && lost_path.is_some() {
             let newest = record.saves.iter_mut().chain(&mut record.earlier).next()?;
             newest.entries.retain(|entry| !is_lost(entry));
+            // Without its mark, the incomplete snapshot is no numbered save any more.
             newest.mark = None;
         }
 
         for saves in [&mut record.saves, &mut record.earlier] {
             saves.retain(|save| !save.entries.iter().any(is_lost));
         }
+        // This is a newer checkpoint from which the run has gone back.
         record.set_aside.take_if(|save| save.entries.iter().any(is_lost));
 
         // Without their stamps, the next snapshot stores the files anew: all those of a run, or the lost ones of a session.
         if lost_path.is_some() {
             self.has_new_save = false;
             self.stamps.retain(|path, _| record.is_session && !lost_paths.contains(path));
+            // What is left lacks files of the session, or has no save of this attempt.
             if record.is_session || record.saves.is_empty() {
                 self.content = None;
             }

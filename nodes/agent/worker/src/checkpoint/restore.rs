@@ -1,4 +1,8 @@
 //! Chooses and fetches the files with which an attempt resumes.
+//!
+//! Each instance stores a *record*, which lists its last snapshots. The *ledger* holds this attempt's record and settings. A
+//! *session* is an interactive run. The *shared directory* is a checkpoint directory in a datastore, which all instances use
+//! in place.
 
 mod arguments;
 mod home;
@@ -65,7 +69,8 @@ impl FetchedCheckpoint {
         job: &JobPlan,
         assignment: &Assignment,
     ) -> Result<Self, End> {
-        let log = PreparationLog::new(preparer.node.new_attempt(assignment.fence, false).stderr());
+        let has_other_user = false;
+        let log = PreparationLog::new(preparer.node.new_attempt(assignment.fence, has_other_user).stderr());
         let mut fetched = Self::default();
 
         // A session that works in its owner's home gets that, and no checkpoint.
@@ -78,6 +83,7 @@ impl FetchedCheckpoint {
             return Ok(fetched);
         }
 
+        // Test the datastore now, so that a wrong key shows before the command has worked for hours.
         if let Some(datastore) = CheckpointDatastore::of(preparer, &job.spec, assignment, &log).await? {
             let checked = datastore.check(preparer, assignment.fence).await;
             let warning =
@@ -90,7 +96,8 @@ impl FetchedCheckpoint {
         fetched.ledger.record.keep = job.spec.tidegate.keep_saves;
         fetched.ledger.project_directory.clone_from(&job.spec.tidegate.checkpoint_dir);
 
-        // Nothing is restored into a shared directory, so a session there has its files anyway.
+        // `is_session` makes the node copy each file on its own, without the rules for saves. A session in a shared directory
+        // needs no such copies, since its files stay there.
         let is_shared = job.spec.tidegate.checkpoint_shared == Some(true);
         if job.spec.program.is_session() && !is_shared {
             fetched.ledger.record.is_session = true;
@@ -98,14 +105,18 @@ impl FetchedCheckpoint {
         if is_shared {
             fetched.open_shared_directory(preparer, assignment).await?;
         } else if job.spec.elasticity().is_some() {
+            // An elastic run changes its size, so each stored file notes which rank wrote it at which size.
             fetched.ledger.origin = Some(EntryOrigin { rank: rank(assignment), instances: assignment.count });
         }
 
+        // Choose a snapshot, and the save in it that `tidegate.on_resume` passes to the program. Refuse to resume if output
+        // files were lost that the program would not write again.
         fetched.prepare_search(job)?;
         let chosen = fetched.choose(preparer, job, assignment).await;
         chosen.map_err(|error| classify_fetch_error(assignment, &error))?;
         fetched.check_outputs(&assignment.run)?;
 
+        // If the snapshot is damaged, use the one before, in which the save must be found anew.
         if let Err(error) = fetched.fetch_contents(preparer, assignment).await {
             fetched.fall_back(preparer, assignment, &error).await?;
             fetched.find_resumed_save(job);
@@ -139,6 +150,7 @@ impl FetchedCheckpoint {
             opened.map_err(|error| classify_error("cannot open the shared checkpoint directory", &error))?;
         let directory = opened.ok_or_else(no_directory)?;
 
+        // The user has asked for an earlier checkpoint, or for none.
         if !assignment.resume.from.is_latest() {
             let reason = format!(
                 "a shared checkpoint directory has no earlier versions; delete what the run must not use in {}, and retry it \
@@ -150,6 +162,7 @@ impl FetchedCheckpoint {
 
         // All instances see the same files, so only the first records them.
         self.ledger.is_shared = true;
+        // The job's `checkpoint_dir` becomes a mere link to the shared directory.
         self.ledger.project_directory = None;
         self.ledger.shared_directory = if rank(assignment) == 0 { Some(directory.clone()) } else { None };
         self.shared = Some(directory);
@@ -157,12 +170,16 @@ impl FetchedCheckpoint {
     }
 
     /// Falls back to the previous checkpoint, if the latest cannot be fetched because it is damaged.
+    ///
+    /// `error` is why the fetch has failed. A gang's member does not go on: it returns `End::GivenBack`, which restarts the
+    /// gang without using up a retry.
     async fn fall_back(
         &mut self,
         preparer: &Preparer,
         assignment: &Assignment,
         error: &CheckpointError,
     ) -> Result<(), End> {
+        // `earlier` has the checkpoints to resume from, the latest first, so a fallback needs two.
         if !is_damage(error) || self.ledger.record.earlier.len() < 2 {
             return Err(classify_fetch_error(assignment, error));
         }
@@ -187,6 +204,7 @@ impl FetchedCheckpoint {
         };
         stored.await.map_err(|error| classify_error("cannot change to the previous checkpoint", &error))?;
 
+        // The leader is told of this record when the attempt ends.
         *locked(&preparer.checkpoints.attempt(assignment.fence).prepared_record) = self.ledger.content;
         Err(End::GivenBack { reason })
     }
@@ -209,13 +227,16 @@ impl FetchedCheckpoint {
         self.ledger.record.startup_millis = records.get(&own_rank).and_then(|own| own.startup_millis);
         self.ledger.record.last_number = records.values().map(CheckpointRecord::find_last_number).max();
         self.inherit_findings(&records);
+        // Rank 0 cleans up the stored contents of the ranks that an elastic run no longer has.
         if own_rank == 0
             && let Some(datastore) = &mut self.ledger.datastore
         {
             datastore.take_over_departed(&records, assignment.count);
         }
 
-        // An attempt before the first save may have looked like one of a program that never resumes.
+        // `starts_clean` means that the program has seemed unable to resume, so that its working directory is not restored.
+        // That finding may date from before its first save. Drop it if there now is a save, and the job has arguments to load
+        // it.
         let mut found = resumable(&records, own_rank);
         if job.spec.find_resume_arguments().is_some()
             && found.checkpoints.first().is_some_and(|snapshot| self.search.find(snapshot).is_some())
@@ -232,6 +253,7 @@ impl FetchedCheckpoint {
                 self.notes.push(Note::incomplete(format!("in the last checkpoint, {note}")));
             }
         }
+        // A retry may have asked for an earlier save.
         self.skip_newer_saves(&mut found, assignment.resume.from)?;
 
         // Only a run without saves of its own starts from those of another run.
@@ -239,18 +261,23 @@ impl FetchedCheckpoint {
             self.lost_output = find_unsent_output(&records);
         } else if let Some(given) = fork::find_source(preparer, job, assignment, &mut self.notes).await? {
             self.is_repetition = fork::is_repetition(preparer, job, assignment).await?;
-            // A clean start of a repetition is one without the other run's files too.
+            // A repetition takes up an interrupted run of the same command. That run's files are like those of an earlier
+            // attempt, so a clean start omits them too.
             if !(self.is_repetition && self.ledger.record.starts_clean) {
                 found = self.open_fork(read_record(preparer, given, OTHER_RUN).await?)?;
+                // With `fork`, only the other run keeps the contents, so this one must store them again.
                 self.is_borrowed = job.spec.fork.is_some();
             }
         }
 
+        // Adopt the choice. `set_aside` is a newer checkpoint from which the run has gone back after a failure.
         self.note_missing_files(&found);
         self.ledger.record.earlier = found.checkpoints;
         self.ledger.record.set_aside = found.set_aside;
+        // Files that an elastic run wrote at another size no longer belong to any rank.
         self.ledger.record.adopt_other_sizes(assignment.count);
         self.find_resumed_save(job);
+        // Only rank 0 records the files of a shared directory.
         if self.shared.is_some() {
             self.assign_shared_entries(own_rank);
         }

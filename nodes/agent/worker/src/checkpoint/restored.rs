@@ -78,6 +78,9 @@ pub(super) struct RestoredWatch {
 
 impl RestoredWatch {
     /// Watches the files of `save`, which have just been restored and marked as unread.
+    ///
+    /// The watch has two uses: to notice that the program ignores its save, and to allow a *clean start*, which restarts a
+    /// program without the restored files if it only appends to them.
     pub(super) fn watch(
         save: &CheckpointSave,
         ledger: &CheckpointLedger,
@@ -85,7 +88,8 @@ impl RestoredWatch {
         assignment: &Assignment,
         start: RestoredStart,
     ) -> io::Result<Self> {
-        // The other ranks may get their state from the first.
+        // Watch nothing where unread files prove nothing: ranks above 0 may get their state from rank 0, nothing is restored
+        // into a directory that all instances share, and some file systems record no reads.
         if super::rank(assignment) > 0 || ledger.is_shared || !reads::are_recorded(folder.root())? {
             return Ok(Self::default());
         }
@@ -93,8 +97,10 @@ impl RestoredWatch {
         let mut entries: Vec<&SavedEntry> =
             save.entries.iter().filter(|entry| entry.content().is_some()).collect();
 
-        // A clean start discards the files, so all must be watched, and nothing may suggest that the program expects them. The
-        // log of a script proves nothing, since Slurm too appends to the output of a requeued script.
+        // A clean start discards the files, so all must be watched, and nothing may suggest that the program expects them, as
+        // a declared save or a requeue at its own request does. Another run's files (`is_foreign`) qualify only in a
+        // repetition, where the same command wrote them. Logs of scripts alone prove nothing, since Slurm too appends to the
+        // output of a requeued script.
         let is_log_of_script =
             |entry: &&SavedEntry| entry.path.ends_with(".out") || entry.path.ends_with(".err");
         let is_foreign = save.entries.iter().all(|entry| entry.writer == OTHER_RUN);
@@ -112,6 +118,7 @@ impl RestoredWatch {
         let mut files = Vec::new();
         for entry in entries.into_iter().take(MAX_WATCHED) {
             let place = ledger.resolve(folder, &entry.path);
+            // `O_PATH` gives access to the metadata, and does not count as a read.
             let flags = libc::O_PATH | libc::O_NOFOLLOW;
             // The job may no longer have the named output that the file belongs to.
             let Ok(handle) = File::options().read(true).custom_flags(flags).open(&place) else { continue };
@@ -125,6 +132,8 @@ impl RestoredWatch {
             });
         }
 
+        // Remember the save whose name leaves no doubt that it is one, to notice if the program writes the next without
+        // reading it.
         let is_watched =
             |found: &NewestSave<'_>| files.iter().any(|file| file.entry.path.starts_with(found.path));
         let evident_save = find_evident_save(save, ledger).filter(is_watched);
@@ -282,6 +291,7 @@ impl CheckpointSaver {
             return;
         }
 
+        // Say where the ignored save can still be found. It is foreign if it comes from another run.
         let Assignment { run, attempt, .. } = &self.attempt.assignment;
         let number = self.ledger.record.earlier.first().and_then(CheckpointSave::number);
         let kept = if self.restored.is_foreign {
@@ -302,6 +312,8 @@ impl CheckpointSaver {
         };
         let text = format!("the program {evidence}, so it has started over; {kept}. {remedy}");
 
+        // Another run's files need not be meant for this program, so they only lead to the note. Otherwise keep the save, and
+        // no longer offer the scheduler to stop the run at a checkpoint, since it would lose its work.
         if !self.restored.is_foreign {
             self.ledger.has_ignored_save = true;
             self.ledger.record.keep_ignored_save();

@@ -1,4 +1,8 @@
 //! Checks the files of a running command, and turns them into saves. The functions in this module block.
+//!
+//! A *save* is the state that a program writes in order to resume; it may *declare* one complete with a *marker* file. A
+//! *snapshot* is the node's copy of all files, and a *stamp* the metadata by which a change is noticed. The *ledger* notes
+//! what is stored, and holds the *record* of snapshots that the controllers get. A *session* is an interactive run.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -98,9 +102,11 @@ impl CheckpointSaver {
         let attempt = folder.read_record()?;
         let mut ledger = CheckpointLedger::read(&folder)?;
         ledger.describe_attempt(&attempt.assignment);
+        // A new ledger has no start time yet. Take the time at which the attempt's assignment was written.
         if ledger.record.started == 0 {
             ledger.record.started = FileStamp::of(&folder.assignment())?.modified;
         }
+        // The layout of the directories, and the rules for which working files are stored, are not in the ledger's file.
         ledger.is_beside_work = attempt.stable_work.is_some();
         if !ledger.record.is_session {
             let rules = preparer.checkpoints.find_rules(&attempt, folder.read_code_files()?);
@@ -116,6 +122,7 @@ impl CheckpointSaver {
         };
         let aliases = stable_paths.iter().map(find_alias).chain(ledger.shared_directory.clone()).collect();
 
+        // Take over what the agent has in memory about the attempt. That is nothing if it has restarted.
         let shared = preparer.checkpoints.find(attempt.assignment.fence).unwrap_or_default();
         let mut saver = Self {
             aliases,
@@ -125,7 +132,8 @@ impl CheckpointSaver {
             last_stamps: None,
             remote: preparer.remote.clone(),
             uploads: OutputUploads::of(preparer, attempt.assignment.fence),
-            // What an earlier agent has stored, it may have stored with another leader.
+            // The leader that is known to have all stored files. That is any leader while nothing is stored. What an earlier
+            // agent has stored, it may have stored with another.
             confirmed_by: if ledger.content.is_none() { preparer.remote.find_leader() } else { None },
             final_digests: shared.final_digests.clone(),
             startup_millis: shared.startup_millis.clone(),
@@ -148,6 +156,7 @@ impl CheckpointSaver {
             ledger,
         };
 
+        // If the newest snapshot seemed to lack a file of its save, it is judged again once that file is no longer expected.
         saver.review_due = saver.find_review_time();
         Ok(saver)
     }
@@ -210,10 +219,14 @@ impl CheckpointSaver {
     }
 
     /// Checks the directory of a running command, and takes a snapshot of it if one is due.
+    ///
+    /// `command` is the command's process id, if known. Removing the marker lets a program that waits for its snapshot
+    /// continue.
     pub(super) fn capture_running(
         &mut self,
         command: Option<u32>,
     ) -> Result<Option<PendingSnapshot>, CheckpointError> {
+        // A session's files are copied one by one, in `mirror`.
         if self.ledger.record.is_session {
             return Ok(None);
         }
@@ -224,11 +237,12 @@ impl CheckpointSaver {
         if started < self.pace.scan_due && marker.is_none() {
             return Ok(None);
         }
-        let checked = std::mem::replace(&mut self.checked, read_clock());
+        let previous_check = std::mem::replace(&mut self.checked, read_clock());
         let listing = self.list()?;
         self.pace.count_scan(started);
 
-        // This comes after the listing, so that it covers each changed file that the snapshot will read.
+        // Note which restored files the program has read, before the snapshot's own reads hide that. This comes after the
+        // listing, so that it covers each changed file that the snapshot will read.
         self.check_reads()?;
         self.observe(&listing);
 
@@ -238,7 +252,9 @@ impl CheckpointSaver {
             return Ok(None);
         };
 
-        // A save that cannot be captured now is tried again at the next check. Any other failure starts a pause.
+        // A save that cannot be captured now is tried again at the next check. After any other failure, `count_snapshot`
+        // delays the next try. `Occasion::Work` means that only ordinary files have changed, which is worth no warning.
+        // `overdue` is a file that has been unfinished for so long that it is taken as it is.
         self.pace.snapshot_began = Some(Instant::now());
         let (listing, snapshot, overdue) = match (self.take_instant(command, is_declared), occasion) {
             (Ok(Some(taken)), _) => taken,
@@ -256,6 +272,7 @@ impl CheckpointSaver {
             }
         };
 
+        // The snapshot is no longer put off. Note for how many nanoseconds it was, and withdraw the warning about that.
         let waited = self.postponed_since.take().map_or(0, |since| since.elapsed().as_nanos() as i64);
         if self.notes.remove(POSTPONED).is_some() {
             self.log("the checkpoint directory is stored again");
@@ -270,7 +287,7 @@ impl CheckpointSaver {
         }
 
         let status = if is_still_declared { self.declare() } else { self.judge_undeclared(overdue) };
-        Ok(Some(self.classify(snapshot, status, checked, CommandState::Running { waited })))
+        Ok(Some(self.classify(snapshot, status, previous_check, CommandState::Running { waited })))
     }
 
     /// Returns the occasion for a snapshot of the files with `stamps`, or `None` if none is due.
@@ -326,16 +343,20 @@ impl CheckpointSaver {
         let has_ended = end.is_some();
         let (mut new, mut save) = self.read_snapshot(snapshot, status, has_ended)?;
 
-        // Note what the leader and the next attempt are to be told about the save.
+        // Note what the leader and the next attempt are to be told. `mark` is set if the snapshot has a new save of the
+        // program, and `progress` says whether the run can be stopped at it; `Unproven` means that some state may be missing.
+        // At the command's end any new save counts, unless the program has shown that it does not load its saves.
         let has_ended_with_save = has_ended && mark.is_some() && !self.ledger.has_ignored_save;
         new.ledger.has_new_save = progress != SaveProgress::None || has_ended_with_save;
         new.ledger.is_unproven = progress == SaveProgress::Unproven && !has_ended;
+        // `awaited_file` is the file without which the run cannot be stopped, and `doubt` why the snapshot may mix two saves.
         let awaited_file = if is_declared { None } else { self.ledger.watch.find_awaited_file() };
         new.ledger.record.awaited_file = awaited_file.map(str::to_owned);
         new.ledger.record.set_doubt(&save.status, doubt);
         save.mark = mark;
 
-        // Accept deleted files as intentional after a success, a declared save or a requeue. For example, a script may
+        // A snapshot that only lacks files may show a program that deletes its save before it writes the next, so it is
+        // dropped. But deletions are intentional after a success, a declared save or a requeue. For example, a script may
         // remove a lock file.
         let is_intentional = is_declared || matches!(end, Some(End::Succeeded | End::GivenBack { .. }));
         if !is_intentional && self.ledger.record.would_lose_state(&save) {
@@ -346,6 +367,8 @@ impl CheckpointSaver {
 
         self.warn_of_unsupported(&new.snapshot.stamps, &save)?;
         new.ledger.stamps = new.snapshot.stamps.clone();
+        // Pass on to later attempts the command's start-up time, when it was told to stop, and any output that is not
+        // uploaded yet.
         let record = &mut new.ledger.record;
         record.startup_millis = self.startup_millis.get().copied().or(record.startup_millis);
         record.stopped_at = self.find_stop_time(end);

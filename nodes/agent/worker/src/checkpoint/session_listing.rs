@@ -65,11 +65,15 @@ impl SessionListing {
 
     /// Adds the `stored` entries that an incomplete listing lacks. They may be below a skipped path, or have moved there,
     /// so none counts as deleted.
+    ///
+    /// Notes in `self.kept` one such entry that is below no skipped path, for a warning. If the listing gets too long, new
+    /// entries are dropped and reported as skipped.
     pub(super) fn keep_unlisted(&mut self, stored: &FileStamps) {
         if self.skipped.is_empty() {
             return;
         }
-        // A directory comes before its content.
+        // A directory comes before its content, so it is added in time for `has_parent`. An entry cannot be kept if its
+        // parent is no directory any more, or if Tidegate uses its top-level name itself.
         for (path, stamp) in stored {
             let top = path.split('/').next().unwrap_or(path);
             let is_directory = |parent: &str| {

@@ -90,13 +90,16 @@ impl Snapshot {
             return Ok(true);
         }
 
+        // Discard an older capture. Each is named by the hash of its path, so the private directory needs no subdirectories.
         self.files.remove(path);
         let place = self.directory.0.join(Digest::of(path.as_bytes()).hex());
         ignore_absent(fs::remove_file(&place))?;
 
         let captured = match method {
             CaptureMethod::Copy => copy(&source, &place, &stamp, deadline),
+            // `Prefix` is a hard link to a growing file, of which only the present length is read later.
             CaptureMethod::Link | CaptureMethod::Prefix => link(&source, &place, &stamp, method),
+            // The file is in the datastore already.
             CaptureMethod::InPlace => Ok(true),
         };
 
@@ -135,6 +138,7 @@ fn link(source: &Path, target: &Path, stamp: &FileStamp, method: CaptureMethod) 
 
 /// Copies `source` to `target`. Returns `false` if it is no longer the version with `stamp`, or `deadline` has passed.
 fn copy(source: &Path, target: &Path, stamp: &FileStamp, deadline: Option<Instant>) -> io::Result<bool> {
+    // This opens any file that a run controls, without following a link or waiting for a pipe.
     let source = open_log(source)?;
     let mut copy = File::create_new(target)?;
     let is_current = || source.metadata().map(|found| stamp.matches(&found));
@@ -142,12 +146,13 @@ fn copy(source: &Path, target: &Path, stamp: &FileStamp, deadline: Option<Instan
         return Ok(false);
     }
 
+    // A copy-on-write clone takes neither time nor space, if the file system supports it.
     if clone_file(&source, &copy) {
         return is_current();
     }
 
-    // Refuse a copy that would use too much of the disk, because the command needs the space more than the snapshot
-    // does.
+    // Refuse a large copy that would take more than half of the free disk, because the command needs the space more than the
+    // snapshot does.
     if stamp.size > CHUNK_BYTES && DiskSpace::of(target)?.is_less_than(stamp.size.saturating_mul(2)) {
         return Err(io::Error::new(
             io::ErrorKind::StorageFull,
@@ -155,6 +160,7 @@ fn copy(source: &Path, target: &Path, stamp: &FileStamp, deadline: Option<Instan
         ));
     }
 
+    // Copy in chunks, to give up early if the source changes or the time is over.
     loop {
         let copied = io::copy(&mut (&source).take(CHUNK_BYTES), &mut copy)?;
         if !is_current()? || deadline.is_some_and(|deadline| Instant::now() > deadline) {

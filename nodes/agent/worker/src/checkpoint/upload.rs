@@ -1,4 +1,7 @@
 //! Stores the snapshots of an attempt.
+//!
+//! The *saver* takes the snapshots, and a `SaverTurn` is exclusive access to it, whose `with` runs blocking work on another
+//! thread. A *record* lists the stored snapshots. A *session* is an interactive run.
 
 use std::{
     io,
@@ -50,6 +53,8 @@ pub(super) struct SaverTurn<'a> {
 
 /// Stores what the command saves, until the sender of `ended` is dropped. An upload that is in progress then is still
 /// completed.
+///
+/// Checks once a second. `command` is the command's process id, if known, and `announce` reports to the leader.
 pub(crate) fn store_while_running(
     preparer: Arc<Preparer>,
     fence: Fence,
@@ -73,8 +78,8 @@ pub(crate) fn store_while_running(
             let requests = std::mem::take(&mut *locked(&attempt.copy_requests));
             let pass = if requests.is_empty() { MirrorPass::Periodic } else { MirrorPass::Requested };
             let result = match turn.with(move |saver| saver.capture_running(command)).await {
-                // Discard this save if the command has exited: that may have closed a half-written file, which the
-                // final save handles better.
+                // Discard this save if the command has exited, unless the program has declared it complete: the exit may have
+                // closed a half-written file, which the final save handles better. Dropping it deletes files, which blocks.
                 Ok(Some(new)) if !new.is_declared() && has_ended(&mut ended) => {
                     let _has_panicked = spawn_blocking(move || drop(new)).await;
                     return;
@@ -83,14 +88,18 @@ pub(crate) fn store_while_running(
                 Ok(None) if turn.saver.as_ref().is_some_and(|saver| saver.ledger.record.is_session) => {
                     turn.store(Box::new(move |saver| saver.mirror_running(pass, command))).await
                 }
+                // Nothing is new, but a new leader may lack files that were stored before.
                 Ok(None) => turn.resend_missing().await,
                 Err(error) => Err(error),
             };
 
+            // Reply to those who have asked for a copy of a session. If the run's files exceed its size limit, warn the owner
+            // and ask whether the limit has changed.
             turn.answer(requests, result.as_ref().err()).await;
             turn.watch_limit(&mut limit_asked).await;
 
-            // Ask only once for the restart of a program that is repeating its work.
+            // A program that appends to its restored files without reading them is repeating its work. Ask, only once, to
+            // restart it without them.
             if !is_restarting
                 && turn.saver.as_ref().is_some_and(|saver| saver.restored.are_only_appended_to())
             {
@@ -267,6 +276,7 @@ impl<'a> SaverTurn<'a> {
 
     /// Makes a save with `make`, sends it, and reports it to the leader.
     pub(super) async fn store(&mut self, make: MakeSave) -> Result<(), CheckpointError> {
+        // Find out whether the run's loss has stopped being finite, since the last saves before that must be kept.
         let mut saver = self.take_saver().await?;
         if !saver.ledger.record.is_session {
             update_divergence(self.preparer, &saver.attempt.assignment, &mut saver.ledger.record.diverged_at)
@@ -275,10 +285,12 @@ impl<'a> SaverTurn<'a> {
         *self.saver = Some(saver);
 
         let Some(new) = self.with(make).await?.map(Arc::new) else { return self.resend_missing().await };
-        self.publish(true);
+        let is_sending = true;
+        self.publish(is_sending);
         let sent = self.send(&new).await;
 
-        // Drop the save on another thread even after a failure: deleting the last links to large files takes time.
+        // Adopt the save's ledger, which says what is stored. The closure owns the save and checks `sent` itself, so that the
+        // save is dropped on another thread even after a failure: deleting the last links to large files takes time.
         let commit = move |saver: &mut CheckpointSaver| {
             sent?;
             if saver.notes.remove(FAILING).is_some() {
@@ -299,6 +311,8 @@ impl<'a> SaverTurn<'a> {
         }
 
         // Old contents leave the datastore only once the controllers have acknowledged a record that does not need them.
+        // `content` is the id of the new record, and `self.kept` that of the last one acknowledged. After a timeout, the next
+        // save deletes them.
         let content = saver.ledger.content;
         let Some(datastore) = &mut saver.ledger.datastore else { return Ok(()) };
         let is_kept = timeout(ACKNOWLEDGE_WITHIN, self.kept.wait_for(|kept| *kept == content)).await.is_ok();

@@ -1,4 +1,8 @@
 //! Judges a snapshot: whether it has a new save, whether it mixes two, and whether the run can be stopped at it.
+//!
+//! A *save* is the state that a program writes in order to resume; it may *declare* one complete. A *stop point* is a
+//! snapshot at which the run can be stopped without loss. The *watch* learns from successive snapshots which files belong to
+//! a save.
 
 use std::io::Read;
 
@@ -91,6 +95,10 @@ impl CheckpointSaver {
 
     /// Judges `snapshot`, for which the checks of single files have given `status`. The directory was last listed at
     /// `checked`.
+    ///
+    /// Times are in nanoseconds since 1970. The result has the final `status`, a `mark` that describes the new save if there
+    /// is one, the `progress` for the scheduler, and a `doubt`, which is why the snapshot may mix two saves although it is
+    /// used.
     pub(super) fn classify(
         &mut self,
         snapshot: Snapshot,
@@ -103,11 +111,13 @@ impl CheckpointSaver {
             CommandState::Ended(_) => 0,
         };
 
-        // Show the watch what the program has written. It tells when the last whole save was finished, if it knows.
+        // Show the watch what the program has written, as an outline: a list of the files without their digests. If this is a
+        // stop point, the watch returns when the save was finished.
         let (mut outline, logs) = self.outline(&snapshot, status);
         for path in logs {
             self.ledger.watch.note_log(path, snapshot.stamps[path].modified);
         }
+        // Notice a program that saves again without having read its restored save.
         self.check_new_save(&outline);
         let is_at_rest = self.ledger.record.is_whole_part(&outline);
         let context = WatchContext { rank: rank(&self.attempt.assignment), checked, is_at_rest };
@@ -117,10 +127,12 @@ impl CheckpointSaver {
         let is_declared = matches!(outline.status, SaveStatus::Declared(_));
         let doubt = match command {
             CommandState::Running { .. } => {
-                // The command may be killed at any moment, and the next attempt may then fall back to this snapshot.
+                // The command may be killed at any moment, and the next attempt may then fall back to this snapshot. So judge
+                // it as if the command were interrupted now, or preempted if it has had such a notice.
                 let fate = self.read_notice().map_or(ProgramFate::Interrupted, |notice| notice.to_fate());
                 self.ledger.watch.judge(&mut outline, read_clock(), fate)
             }
+            // The command has succeeded, so its save is complete.
             CommandState::Ended(_) if self.ledger.record.is_final => None,
             CommandState::Ended(ending) => {
                 let ended = ending.ended.0.cast_signed().saturating_mul(1000);
@@ -134,18 +146,22 @@ impl CheckpointSaver {
             mark.declared = self.declared_at;
         }
 
-        // Decide what the scheduler is told.
+        // Decide what the scheduler is told. A stop would lose work if the snapshot omits files, or the program does not load
+        // its saves.
         let finished = if is_declared { self.declared_at } else { stop_point };
         let progress = if self.would_lose_by_stopping(&snapshot, is_declared) {
             SaveProgress::None
         } else if let Some(finished) = finished {
-            // A program may give its files older times, but they were not there at the last check.
+            // A program may give its files older times. But a newly captured file was not there at the last check before the
+            // snapshot became due, which was `waited` ago.
             let is_new = snapshot.files.values().any(|file| file.stamp.modified == finished);
             let finished = if is_new || is_declared { finished.max(checked - waited) } else { finished };
             let age = Millis(measure_age(finished).unwrap_or_default().as_millis() as u64);
+            // Report by how much the capture was later than usual.
             SaveProgress::StopPoint(age.since(CAPTURE_DELAY))
         } else if is_at_rest && doubt.is_none() && mark.as_ref().is_some_and(|mark| record.is_progress(mark))
         {
+            // A save has been finished, but nothing shows that it has all the state.
             SaveProgress::Unproven
         } else {
             SaveProgress::None

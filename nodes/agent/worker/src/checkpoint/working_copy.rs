@@ -20,6 +20,9 @@ impl WorkingCopy {
     }
 
     /// Adds the working directory to `listing`. `missing` has the paths that the attempt's first snapshot already lacked.
+    ///
+    /// Only what differs from the job's code is listed, with paths below `WORKING_COPY`. Each entry gets a *stamp*: the
+    /// metadata by which changes are noticed, or a note that it is deleted or omitted.
     pub(super) fn scan(
         &self,
         folder: &AttemptFolder,
@@ -36,7 +39,8 @@ impl WorkingCopy {
             add(path, FileStamp::without_file(StampKind::Deleted));
         }
 
-        // The snapshot names what it leaves out: because of the limit, or because it was lost.
+        // The snapshot names what it leaves out, because of the job's size limit (`excess`) or because it was lost. Scratch
+        // paths are those that the user has declared dispensable, so they are not missed.
         let excess = changes.excess.iter().flat_map(|excess| &excess.parts).map(|(path, _)| path);
         let lost = changes.lost.iter().map(|(path, _)| path);
         for path in missing.iter().chain(excess).chain(lost) {

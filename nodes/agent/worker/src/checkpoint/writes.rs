@@ -1,5 +1,8 @@
 //! Guesses whether a program is in the middle of a save. The guess decides when a snapshot is taken and which one is preferred,
 //! but never what a snapshot contains.
+//!
+//! Each file has a *role*. `State` is of use only when it is complete, so a save waits for it. Logs, databases and outputs
+//! can be stored at any instant.
 
 use std::{
     collections::BTreeMap,
@@ -111,11 +114,16 @@ impl WriteWatch {
 
     /// Decides from the `changed` files of a running command whether a save is in progress. `open` has the files that
     /// the command has open for writing, keyed by inode.
+    ///
+    /// Also updates the roles that are learnt from the content and use of files. The verdict is `Overdue` once a file has
+    /// been waited for too long.
     pub(super) fn judge(
         &mut self,
         changed: &[ChangedFile<'_>],
         open: &BTreeMap<u64, WriteAccess>,
     ) -> WriteVerdict {
+        // A stream is a file that the program always has open, and that no save waits for. Check whether the known ones still
+        // are. Then find models that are only named like logs.
         self.review_streams(changed, open);
         self.recognise_state(changed);
 
@@ -125,7 +133,10 @@ impl WriteWatch {
         let mut closed = Vec::new();
         for file in changed {
             let access = open.get(&file.stamp.inode).copied();
+            // While new state is in the checkpoint directory, ordinary files of the working directory must not delay its
+            // snapshot.
             let is_unrelated = is_saving && !may_belong_to_save(file.path);
+            // The name suggests state, but the content or the use may show another role.
             if SavedRole::of(file.path) == SavedRole::State {
                 // An open file that has nothing to do with the present save counts as a log, unless it is known as something else.
                 let as_log = (is_unrelated && access.is_some()).then_some(SavedRole::Log);
@@ -150,6 +161,7 @@ impl WriteWatch {
             unfinished.iter().filter_map(|(file, access)| Some((file.path, (*access)?))).collect();
         self.streams.observe(Instant::now(), &still_open, &closed);
 
+        // A larger save is waited for longer.
         let written_mib: u64 = changed.iter().map(|file| file.stamp.size >> 20).sum();
         self.wait_for(&unfinished, written_mib)
     }
@@ -242,17 +254,18 @@ impl WriteWatch {
         changed: &[ChangedFile<'_>],
         ending: &AttemptEnding,
     ) -> Option<String> {
+        // Correct the roles by content: a model may be named like a log, and a database like state.
         self.recognise_state(changed);
         let databases = changed.iter().filter(|file| is_sqlite(&file.place));
         self.roles.extend(databases.map(|file| (file.path.to_owned(), SavedRole::Database)));
 
         let was_killed = matches!(ending.end, End::Signaled { .. } | End::System { .. });
-        let late = ending.ended.0.cast_signed().saturating_mul(1000) - LATE_NANOS;
+        let last_second_nanos = ending.ended.0.cast_signed().saturating_mul(1000) - LATE_NANOS;
         let is_cut = |file: &&ChangedFile<'_>| {
             // A file that has just shrunk was being written anew. That was cut short if the command was killed, or if the file
             // is still empty and the command did not return by itself.
             let FileStamp { inode, size, modified, .. } = *file.stamp;
-            let has_just_shrunk = modified >= late
+            let has_just_shrunk = modified >= last_second_nanos
                 && file.stored.is_some_and(|stored| stored.inode == inode && stored.size > size);
             let was_being_rewritten = has_just_shrunk && (was_killed || (size == 0 && !ending.returned));
 
@@ -269,6 +282,7 @@ impl WriteWatch {
             }
         };
 
+        // If the checkpoint directory has new state, a cut in an ordinary working file must not discard that save.
         let is_saving = self.is_saving(changed);
         changed
             .iter()

@@ -1,4 +1,6 @@
 //! Gives an attempt of a session the files of its owner's home.
+//!
+//! A *session* is an interactive run. A *home* is a stored folder tree that a user keeps from one session to the next.
 
 use std::{io, path::PathBuf, time::Duration};
 
@@ -14,7 +16,8 @@ use crate::prepare::Preparer;
 const MAX_WAIT: Duration = Duration::from_secs(300);
 
 impl FetchedCheckpoint {
-    /// Checks the home out. It has what earlier attempts have stored, so their checkpoint is not read.
+    /// Asks the controllers for the home's present tree, and fetches its files. The home has what earlier attempts have
+    /// stored, so their checkpoint is not read. The error is how the attempt ends instead.
     pub(super) async fn check_out_home(
         &mut self,
         preparer: &Preparer,
@@ -33,9 +36,11 @@ impl FetchedCheckpoint {
             return Ok(());
         };
 
+        // The tree is read like a checkpoint. `OTHER_RUN` stands in place of the rank that has written it.
         let read = async { read_record(preparer, tree.parse().map_err(io::Error::other)?, OTHER_RUN).await };
         let home = read.await.map_err(|error| classify_error("cannot fetch the home", &error))?;
 
+        // Resume from the home's snapshots, and mark what this attempt stores as belonging to a home.
         self.ledger.record.earlier = home.saves;
         self.ledger.record.home_fence = Some(assignment.fence.0);
         self.ledger.home_limit = answer["limit_bytes"].as_u64();

@@ -1,5 +1,9 @@
 //! Writes the fetched files into an attempt's folder, and moves its directories to the stable path. The functions in this
 //! module block.
+//!
+//! A *stamp* is the metadata by which a change of a file is noticed. The *ledger* tells the saver, which takes the later
+//! snapshots, what is stored already. The *stable path* is where all attempts of a run find their files. A *session* is an
+//! interactive run. The *shared directory* is a checkpoint directory in a datastore, which all instances use in place.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -41,6 +45,8 @@ use crate::{
 impl FetchedCheckpoint {
     /// Writes the files into the attempt's folder, which has its code already, and returns where the command finds its
     /// directories. `record` is the attempt's record so far.
+    ///
+    /// `has_image` is whether the command runs in a container, and `account` is its Unix user if that is not the agent's.
     pub(crate) fn install(
         &self,
         preparer: &Preparer,
@@ -53,21 +59,24 @@ impl FetchedCheckpoint {
         let in_folder = |error: io::Error| folder_failure(folder.root(), &error);
         let assignment = &record.assignment;
         let paths = preparer.checkpoint_paths();
-        let in_project = job.spec.tidegate.checkpoint_dir.as_deref();
+        // The job may name a checkpoint directory inside its working directory. Otherwise it gets one beside that.
+        let checkpoint_dir = job.spec.tidegate.checkpoint_dir.as_deref();
         let is_session = job.spec.program.is_session();
         let restored = self.select_restored().zip(self.cache.as_ref());
         let mut ledger = CheckpointLedger { is_beside_work: !is_session, ..(*self.ledger).clone() };
 
-        // Even with nothing to restore, the saver must know what to store and where.
+        // Without a ledger on disk, the saver starts from the defaults. So one is needed if there is an earlier checkpoint,
+        // or any setting for what to store and where. `origin` is set in an elastic run.
         let needs_ledger = restored.is_some()
             || assignment.checkpoint.is_some()
             || is_session
-            || in_project.is_some()
+            || checkpoint_dir.is_some()
             || ledger.datastore.is_some()
             || ledger.record.keep.is_some()
             || ledger.origin.is_some();
 
-        // A first attempt that needs no files gets empty directories that are at the stable path already.
+        // A shortcut: a first attempt that needs no files is lent empty directories at the stable path, which short runs
+        // reuse.
         let needs_files = record.has_code_files || job.spec.tidegate.prepare.is_some() || has_image;
         let is_plain = assignment.attempt == 1 && assignment.gang.is_none() && account.is_none();
         if !needs_ledger
@@ -79,7 +88,7 @@ impl FetchedCheckpoint {
         }
 
         // Make the checkpoint directory, and restore the files.
-        if let Some(path) = in_project {
+        if let Some(path) = checkpoint_dir {
             project_directory::create(folder, path)?;
             if let Some(shared) = &self.shared {
                 project_directory::link_to_shared(folder, path, shared).map_err(in_folder)?;
@@ -100,13 +109,18 @@ impl FetchedCheckpoint {
         let elsewhere = self.find_unix_home(account).map_err(in_folder)?.or_else(|| self.shared.clone());
         Ok(match elsewhere {
             Some(directory) if is_session && has_image => {
+                // The launcher mounts the directory into the container, at the same path.
                 CheckpointPlace::by_launcher(directory.clone(), directory)
             }
             Some(directory) if is_session => CheckpointPlace::at(directory),
-            None if is_session && in_project.is_none() => paths.claim(assignment, folder, has_image, account),
+            // This session has only one directory to move.
+            None if is_session && checkpoint_dir.is_none() => {
+                paths.claim(assignment, folder, has_image, account)
+            }
+            // The working directory moves too. A shared directory, if there is one, is the checkpoint directory.
             shared => {
                 let place = paths
-                    .claim_with_work(assignment, folder, in_project, has_image, account)
+                    .claim_with_work(assignment, folder, checkpoint_dir, has_image, account)
                     .map_err(in_folder)?;
                 CheckpointPlace { path: shared.clone().unwrap_or(place.path), shared, ..place }
             }
@@ -114,6 +128,8 @@ impl FetchedCheckpoint {
     }
 
     /// Notes the restored files of `save`, so that the saver does not store them again and sees what the program does with them.
+    ///
+    /// Also sets the time of the work from which the attempt resumes, in `ledger.times`.
     fn note_restored_files(
         &self,
         preparer: &Preparer,
@@ -128,10 +144,15 @@ impl FetchedCheckpoint {
         if !ledger.record.is_session {
             let rules = WorkdirRules::new(record, folder.read_code_files()?);
             ledger.working_copy = Some(Arc::new(WorkingCopy::new(rules)));
+            // Two watches begin here. The first learns which files are the program's state. Nothing was restored into a
+            // shared directory, so the use of its files is unknown.
             let usage = if ledger.is_shared { FileUse::Unknown } else { FileUse::Untouched };
             ledger.watch = SaveWatch::resume(&ledger.record.earlier[0], rank(assignment), usage);
+            // Keep the files that other members of a gang have written out of this member's results.
             note_files_of_others(save, assignment, folder)?;
 
+            // The second watch finds out whether the program resumes or starts over. A repetition has the files of an
+            // interrupted run of the same command.
             let start = match self.resumed_save {
                 Some(_) => RestoredStart::ToldToResume,
                 None if self.is_repetition => RestoredStart::Repetition,
@@ -143,7 +164,8 @@ impl FetchedCheckpoint {
 
         stamp_restored_files(ledger, folder, &record.outputs)?;
 
-        // A save outside the checkpoint directory has no mark, but the work before it is kept too.
+        // The time is still 0 if the save is outside the checkpoint directory. The work before that save is kept too, so use
+        // the save's own time, converted from nanoseconds.
         if self.resumed_save.is_some()
             && ledger.times.resumed_from.0 == 0
             && let Some(found) = self.search.find(save)
@@ -151,6 +173,7 @@ impl FetchedCheckpoint {
             ledger.times.resumed_from = WallMicros(found.modified.max(0).cast_unsigned() / 1000);
         }
 
+        // Only another run keeps these contents. Without stamps, the next snapshot stores them as this run's own.
         if self.is_borrowed {
             ledger.stamps.clear();
         }
@@ -170,6 +193,7 @@ impl FetchedCheckpoint {
         let in_folder = |error: io::Error| folder_failure(folder.root(), &error);
         let damaged = |error: TreeError| classify_error("the checkpoint is damaged", &error.into());
         let work = folder.work();
+        // The folder has a fresh copy of the code, so repeat the deletions that the run has made in it.
         remove_deleted(&save.deleted, &work).map_err(in_folder)?;
 
         // Each part is a tree with the times of its files, and the directory that it goes to.
@@ -181,12 +205,13 @@ impl FetchedCheckpoint {
         }
 
         let objects = save.objects();
-        let mut placed = BTreeMap::new();
+        let mut path_by_digest = BTreeMap::new();
         let mut written = Vec::new();
         for (part, place) in parts {
             let (tree, times) = part.map_err(damaged)?;
 
-            // The restored working directory must not have removed the checkpoint directory, or put a link on the way.
+            // The checkpoint directory may lie in the working directory, whose restoring may have removed it or put a link on
+            // the way to it. So make it again, and empty it.
             if place == directory
                 && let Some(path) = &ledger.project_directory
             {
@@ -194,6 +219,7 @@ impl FetchedCheckpoint {
                 project_directory::clear(&directory).map_err(in_folder)?;
             }
 
+            // Saved files take the place of code files with the same path.
             remove_replaced_files(&tree, &place).map_err(in_folder)?;
 
             // The contents are either in the node's cache, or have been downloaded from the datastore.
@@ -205,25 +231,29 @@ impl FetchedCheckpoint {
                 tree.entries().iter().cloned().partition(is_downloaded);
             write_tree(&FolderTree::new(cached).map_err(damaged)?, &place, cache, FileMode::Copy)?;
             for entry in &downloaded {
-                self.move_in(entry, &place, &mut placed).map_err(in_folder)?;
+                self.move_in(entry, &place, &mut path_by_digest).map_err(in_folder)?;
             }
             written.push((tree, times, place));
         }
 
-        // All files are there by now, so no copy reads one that is marked as unread.
+        // Set permissions and times. A file is marked as unread by its access time, so that the program's reads show later.
+        // That needs this second loop, since the first may read a restored file to copy it.
         for (tree, times, place) in written {
             let complete = || {
                 if !ledger.record.is_session {
                     close_credentials(&tree, &place)?;
                     reads::mark_unread(&tree, &place)?;
                 } else if place == directory {
+                    // A session gets back its permission bits and, in the attempt's own directory, the links that lead out of
+                    // it.
                     if place == folder.checkpoint() {
                         session::restore_outside_links(save, &tree, &place)?;
                     }
                     session::restore_modes(save, &tree, &place)?;
                 }
 
-                // Change the owner first, because doing so later would disturb the order of the files' ctimes.
+                // The times are set from the oldest file to the newest, so that the ctimes have that order too. A change of
+                // owner renews them, so it comes first.
                 if let Some(account) = account {
                     give(&place, &account.as_file_user())?;
                 }
@@ -232,6 +262,7 @@ impl FetchedCheckpoint {
             complete().map_err(in_folder)?;
         }
 
+        // No tree can hold a link that leads out of its directory, such as to a data set.
         restore_outside_links(save, outputs, folder).map_err(in_folder)
     }
 
@@ -256,7 +287,8 @@ impl FetchedCheckpoint {
     }
 }
 
-/// Records the stamps of the restored files in `ledger`, so that those files are not read again.
+/// Records the stamps of the restored files in `ledger`, so that snapshots do not read and store those files again. Also
+/// resets `ledger.times`, and notes there when the state was written from which the attempt resumes.
 fn stamp_restored_files(
     ledger: &mut CheckpointLedger,
     folder: &AttemptFolder,
@@ -265,7 +297,8 @@ fn stamp_restored_files(
     let mut stamps = DirectoryListing::read(folder, ledger)?.stamps;
     stamps.append(&mut list_outputs(folder, outputs)?);
 
-    // The attempt resumes from the time of its save's mark, or else from that of its newest file.
+    // Take the time of the newest file of state or database, which `writes` tells from logs. If the restored snapshot has a
+    // *mark*, which describes the program's last save in it, that has the better time, in nanoseconds.
     let writes = WriteWatch::continue_from(&ledger.record);
     ledger.times =
         timing::at_start(writes.select_in_directory(&stamps, &[SavedRole::State, SavedRole::Database]));
@@ -273,13 +306,15 @@ fn stamp_restored_files(
         ledger.times.resumed_from = WallMicros(mark.written.max(0).cast_unsigned() / 1000);
     }
 
-    // Keep only the stamps of files that need not be stored again.
+    // Keep only the stamps of files that need not be stored again. `entries` are the files of the restored snapshot.
     let entries = ledger.record.all().take(1).flat_map(|save| &save.entries);
     let entries: BTreeMap<&String, _> = entries.map(|entry| (&entry.path, entry)).collect();
-    let is_stored = |path: &String, stamp: &mut FileStamp| {
+    let keeps_stamp = |path: &String, stamp: &mut FileStamp| {
+        // A file that the snapshot lacks was put here by the preparation, so it is no change by the program. But in a shared
+        // directory, the program may have written it after the snapshot.
         let Some(entry) = entries.get(path) else { return !ledger.is_shared };
 
-        // Files that belong to another run must be stored again as this run's own.
+        // A content in another run's part of the datastore may be deleted by that run, so it must be stored again.
         let located = ledger.datastore.as_ref().zip(entry.object.as_ref());
         let is_foreign = located.is_some_and(|(datastore, object)| datastore.is_foreign(object));
 
@@ -287,7 +322,7 @@ fn stamp_restored_files(
         let is_outdated = ledger.is_shared && entry.is_in_directory() && entry.modified != stamp.modified;
         !is_foreign && !is_outdated
     };
-    stamps.retain(is_stored);
+    stamps.retain(keeps_stamp);
     ledger.stamps = stamps;
     Ok(())
 }
