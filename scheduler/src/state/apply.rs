@@ -155,9 +155,11 @@ impl State {
     pub fn apply(&mut self, index: u64, entry: &Entry) -> Changes {
         debug_assert_eq!(index, self.applied + 1, "entries are applied in order, each once");
         self.applied = index;
+        // Bookings and budgets count the time since the previous entry, so they need the clocks before these are set.
         self.count_time_until(entry.now, entry.wall);
         self.set_clocks(entry.now, entry.wall);
 
+        // Replies are stored by idempotency key. Drop the old ones, and make room for those of this entry.
         let keyed = |command: &&Command| matches!(command, Command::Client { key: Some(_), .. });
         self.keys.expire(self.now, entry.commands.iter().filter(keyed).count());
 
@@ -173,19 +175,23 @@ impl State {
                 }
                 Command::Plan(command) => {
                     if !self.apply_plan(command, &mut context) {
+                        // The planner gets no reply, so its refused commands are only counted.
                         self.refused += 1;
                     }
                 }
                 Command::Observed(observation) => self.apply_observed(observation, &mut context),
             }
 
-            // The next command must see the consequences of this one.
+            // The next command must see the consequences of this one: runs that waited for it are released or cancelled,
+            // notifications are queued, and quotas count the runs that are queued now.
             self.settle_milestones(events_before, &mut context);
             self.settle_dependents(&mut context);
             self.announce_events(&changes.events[events_before..]);
             self.count_queue_changes(&changes.touched[touched_before..]);
         }
 
+        // Waiting runs for which a GPU is optional ask for one only while they can expect one, which this entry may have
+        // changed.
         let mut context = ApplyContext { index, changes: &mut changes, wall: entry.wall, by: None };
         self.settle_optional_gpus(&mut context);
         changes

@@ -121,14 +121,16 @@ impl Asset {
     }
 
     /// Applies a change that does not depend on other assets.
+    /// `asset` is this asset's key, for its kind's rules and for refusals.
     fn edit(&mut self, asset: &AssetKey, change: &AssetChange, now: WallMicros) -> Result<(), Refusal> {
         let unknown = || Refusal::unknown_asset(asset, change.version());
+        // `at` is the position of the version that the change names, or `None` if it concerns the whole asset.
         let at = match change.version() {
             Some(version) => Some(self.position(version).ok_or_else(unknown)?),
             None => None,
         };
 
-        // Annotations leave the time of the last change as it is.
+        // Sets labels, and the time of the last change. Labels that are mere annotations leave that time as it is.
         let set = |labels: &mut Labels, changed: &mut WallMicros, changes: &BTreeMap<_, _>| {
             if set_labels(asset.kind, labels, changes)? {
                 *changed = now;
@@ -150,6 +152,7 @@ impl Asset {
                         set(&mut version.labels, &mut version.changed, &[(key.clone(), new)].into())?;
                     }
                 }
+                // The asset counts as changed if the chosen version does.
                 if self.versions[at].changed == now {
                     self.changed = now;
                 }
@@ -217,7 +220,8 @@ impl Assets {
         let known = self.find(key);
         check_expected(key, known, *expected)?;
 
-        // Machine version 2 has no revisions, and stores none of these times.
+        // Machine version 2 has no revisions, and passes 0. It stores only when a version was added, so `now`, the time for all
+        // other records, is 0 there.
         let now = if revision == 0 { WallMicros::default() } else { wall };
 
         // Change a copy, so that a refusal leaves the asset as it was.
@@ -230,6 +234,8 @@ impl Assets {
 
                 // If no version is given, only a match with the latest version counts as a duplicate.
                 match asset.version(version.as_deref().unwrap_or(LATEST)) {
+                    // Repeating a version adds nothing. Like a new version, it clears the mark that asks users to check an
+                    // asset after an upgrade.
                     Some(same) if same.definition == *definition => {
                         self.confirm(key);
                         return Ok(Outcome::Asset { version: same.version.clone(), known: true });
@@ -242,6 +248,7 @@ impl Assets {
                 asset.labels.remove(crate::asset::UPGRADED);
                 outcome = asset.add(version.clone(), definition, blobs, &Labels::new(), wall, now);
             }
+            // A registry is a kind of asset that can exist without versions. There is no definition or content to check yet.
             AssetChange::Create { labels } if key.kind.is_registry => {
                 check_put(key, None, &[], &[])?;
                 self.check_name_unused(key)?;

@@ -97,15 +97,17 @@ impl Configuration {
     }
 
     /// Stores the file of the controller `of`, and applies what has been edited in it since its last report.
+    /// `changed` is the time that is recorded for the values that change.
     fn take_file(&mut self, of: ControllerId, file: &ConfigFile, changed: WallMicros) {
         let value = |json: &String| ConfigValue { json: json.clone(), file: Some(of), changed };
         let Some(before) = self.files.insert(of, file.clone()) else {
-            // The first leader's file may be empty because that controller joined later, so the files of the other initial
-            // members fill in the missing keys.
+            // This is the controller's first report, so nothing in it is an edit. But the first leader's file may be empty
+            // because that controller joined later, so the files of the other initial members fill in the missing keys.
             if of.0 <= self.first_members {
                 for (key, json) in &file.shared {
                     self.values.entry(key.clone()).or_insert_with(|| value(json));
                 }
+                // Until now this controller followed its own file, and may have granted leases of that length.
                 self.longest_lease = self.longest_lease.max(parse_lost_after(file.shared.get(LOST_AFTER)));
             }
             return;
@@ -118,6 +120,7 @@ impl Configuration {
             }
         }
 
+        // A removed key matters only if this file supplied the value in force.
         for key in before.shared.keys().filter(|key| !file.shared.contains_key(*key)) {
             let Some(known) = self.values.get_mut(key).filter(|known| known.file == Some(of)) else {
                 continue;
@@ -151,11 +154,14 @@ impl State {
         &self.configuration
     }
 
+    /// Applies a change to the shared configuration. It works on a copy, so that a refusal changes nothing.
     pub(super) fn configure(&mut self, command: &ConfigCommand) -> Result<Outcome, Refusal> {
         let mut new = Configuration::clone(&self.configuration);
+        // Forget the files of controllers that have left.
         new.files.retain(|id, _| self.controllers.contains(id));
 
         match command {
+            // Until a leader has stored the first values, each controller follows its own file.
             ConfigCommand::Set { .. } if !new.is_shared() => return Err(Refusal::NotUpgraded),
             ConfigCommand::Set { key, value: None } => {
                 new.values.remove(key);
@@ -165,11 +171,14 @@ impl State {
                     .insert(key.clone(), ConfigValue { json: json.clone(), file: None, changed: self.wall });
             }
             ConfigCommand::File { controller, file } => {
+                // The files of the controllers that exist at the first report supply the initial values.
                 if !new.is_shared() {
                     new.first_members = self.next_controller;
                 }
                 new.take_file(*controller, file, self.wall);
             }
+            // All leases from before this revision have expired. If the configuration has changed again, the report is
+            // outdated.
             ConfigCommand::EndLongLeases { revision } if *revision == new.revision => {
                 new.longest_lease = Millis(0);
             }
@@ -179,7 +188,8 @@ impl State {
         let bytes: usize = new.values.iter().map(|(key, value)| key.len() + value.json.len()).sum();
         check_limit("the size of the configuration in bytes", bytes as u64, agreed::CONFIG_BYTES as u64)?;
 
-        // Only joined machines have leases, so earlier leases matter only if there are any such machines.
+        // A shorter lease does not shorten those already granted, so remember the longest that may still run. Only joined
+        // machines have leases, so earlier ones matter only if there are any such machines.
         let earlier = if self.machines.nodes().next().is_some() { new.longest_lease } else { Millis(0) };
         new.longest_lease = earlier.max(new.limits(&Limits::default()).lost_after);
 

@@ -305,7 +305,8 @@ impl State {
         let price = vm.price;
         let was_ready = vm.was_ready;
 
-        // Without both prices, no saving is counted.
+        // The spot saving is what a dedicated VM would have cost more. Without both prices, none is counted. `nanos` turns an
+        // hourly price and a time into billionths of a dollar.
         let dedicated_price = match self.rentals.pool(pool).and_then(|pool| pool.dedicated_price) {
             Some(dedicated_price) if price > 0 => dedicated_price,
             _ => price,
@@ -313,6 +314,8 @@ impl State {
         let find_spot_saving =
             |micros| nanos(dedicated_price, micros).cast_signed() - nanos(price, micros).cast_signed();
 
+        // Each attempt's part is its largest share of any of the VM's resources. `all` is the whole VM, or the parts' sum if
+        // larger.
         let attempts = node.attempts.iter().filter_map(|fence| Some((*fence, self.attempts.get(fence)?)));
         let parts: Vec<(Fence, RunId, u64)> = attempts
             .map(|(fence, attempt)| (fence, attempt.slot.run, attempt.resources.dominant_part(capacity)))
@@ -320,8 +323,9 @@ impl State {
         let all = parts.iter().map(|(_, _, part)| part).sum::<u64>().max(WHOLE);
         let is_unused = parts.is_empty();
 
-        // Bill each attempt, both by day and by run.
-        let mut left = micros;
+        // Bill each attempt, both by day and by run. An attempt that moved here so that another VM could be released is
+        // credited with that merge's saving.
+        let mut unbilled_micros = micros;
         for (fence, run, part) in parts {
             let vm_micros = (u128::from(micros) * u128::from(part) / u128::from(all)) as u64;
             let cost = CostParts {
@@ -331,8 +335,8 @@ impl State {
                 merge_saving: nanos(self.find_merge_saving(fence).unwrap_or(0), micros),
                 ..CostParts::default()
             };
-            debug_assert!(vm_micros <= left, "the attempts of {id} pay for more than its time");
-            left -= vm_micros;
+            debug_assert!(vm_micros <= unbilled_micros, "the attempts of {id} pay for more than its time");
+            unbilled_micros -= vm_micros;
 
             let key = self.cost_key(pool, Some(run))?;
             let ledger = &mut self.rentals.ledger;
@@ -340,17 +344,20 @@ impl State {
             let mut of_run = ledger.run(run).unwrap_or_default();
             of_run += cost;
             ledger.runs.insert(run, of_run);
+            // This cost counts as lost if the attempt is interrupted before its next checkpoint.
             *self.rentals.vms.get_mut(&id)?.unsaved.entry(fence).or_default() += cost.work;
         }
 
         // The rest of the VM's time is idle time, or boot time until it is ready.
-        let boot = if was_ready { 0 } else { nanos(price, left) };
-        let idle = if was_ready { nanos(price, left) } else { 0 };
+        let boot = if was_ready { 0 } else { nanos(price, unbilled_micros) };
+        let idle = if was_ready { nanos(price, unbilled_micros) } else { 0 };
         let key = self.cost_key(pool, None)?;
-        let spot_saving = find_spot_saving(left);
-        let rest = CostParts { boot, idle, vm_micros: left, spot_saving, ..CostParts::default() };
+        let spot_saving = find_spot_saving(unbilled_micros);
+        let rest = CostParts { boot, idle, vm_micros: unbilled_micros, spot_saving, ..CostParts::default() };
         self.rentals.ledger.add(day, key, rest);
 
+        // Track what the VM has cost since it last had an attempt, to report VMs that were rented in vain. Older logs replay
+        // without it.
         if self.has_reached(migration::FIRM_LIMITS) {
             let notes = &mut self.rentals.vms.get_mut(&id)?.notes;
             notes.unused = if is_unused { notes.unused.saturating_add(boot + idle) } else { 0 };

@@ -52,7 +52,7 @@ impl State {
 
     /// Lists the warnings for submitting `job` to the pool `id` at `now`.
     pub fn list_limit_warnings(&self, id: PoolId, mut job: Submit, now: Now) -> Vec<String> {
-        // A job that breaks a rule gets a refusal instead.
+        // Give the job the pool's defaults. A job that breaks a rule gets a refusal instead of warnings.
         if self.apply_run_rules(id, &mut job).is_err() {
             return Vec::new();
         }
@@ -61,6 +61,8 @@ impl State {
         let owner = job.settings.owner.as_deref().unwrap_or(SERVER_USER);
         let mut warnings = Vec::new();
 
+        // An owner whose run exceeded its expected time has a penalty for a while. It matters only to a job that expects to end
+        // before its time limit, in a pool that limits run times.
         let expects_less_than_limit =
             job.scheduling.expected_time.is_some_and(|time| Some(time) < job.settings.find_time_limit());
         if expects_less_than_limit
@@ -74,6 +76,7 @@ impl State {
             ));
         }
 
+        // The quotas below depend on the team, so give the job its owner's default team, as a submission would.
         if job.scheduling.team.is_none() {
             let teams = self.list_teams_of(owner, &job.workspace);
             job.scheduling.team = teams.first().map(|team| (*team).to_owned());

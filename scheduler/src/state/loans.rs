@@ -75,6 +75,8 @@ impl State {
     }
 
     /// Returns the loan with which one more element of the child in `offer` can start now, or `None` if none can.
+    ///
+    /// `source` says whether the child first uses the node's free capacity, or what the waiting attempts lend.
     pub(crate) fn loan_for(&self, offer: &LoanOffer, source: LoanSource) -> Option<PlannedLoan> {
         let lender = self.attempt(offer.lender).filter(|lender| lender.stopping.is_none())?;
         let child = self.run(offer.child).filter(|run| run.gang().is_none() && run.startable() > 0)?;
@@ -83,10 +85,11 @@ impl State {
             return None;
         }
 
-        // The first borrower is always allowed, which guarantees progress. Further borrowers are limited, or a recursion
-        // would start all its calls at once.
+        // `unused` is what the child could use on the node: the free capacity, and what the waiting attempts leave to it.
         let need = self.need_on(offer.child, lender.node)?;
         let unused = self.measure_unused(offer, lender.node, *node.capacity(self.pool(node.pool)?));
+        // The first borrower is always allowed, which guarantees progress. Further ones must together fit in the lender's
+        // resources, and in the workspace's limit on running elements, or a recursion would start all its calls at once.
         let may_run_more = self.workspace_of(child.workspace)?.room() > 0;
         let is_allowed = match self.sum_lent(offer.lender, lender.node) {
             Some(lent) => may_run_more && lender.granted().fits(&lent.plus(&need)),
@@ -101,8 +104,11 @@ impl State {
             return None;
         }
 
+        // Choose the child's GPUs. On the `shared` ones it uses the waiting attempts' part, and takes no free capacity.
         let (devices, shared) = self.devices_for(offer, source, lender, &need)?;
+        // The child holds free CPUs and memory itself, up to `max_taken`, which quota and `source` bound. It borrows the rest.
         let max_taken = self.find_max_taken(offer, source, need, node.free, unused.minus(&need)?)?;
+        // In a pool that limits run times, the loan expires with the lender's time limit.
         let expires = self.find_loan_expiry(lender);
         let loan =
             Loan { lender: offer.lender, waiting: offer.waiting.clone(), resources: need, devices, expires };
@@ -213,7 +219,8 @@ impl State {
             })
     }
 
-    /// Chooses the GPUs for a borrower that has `need`, and returns them with the [shared](PlannedLoan::shared) ones.
+    /// Chooses the GPUs for a borrower that has `need`, or returns `None` if there are too few. Also returns the
+    /// [shared](PlannedLoan::shared) GPUs, on which it would use only what the waiting attempts lend.
     ///
     /// Free GPUs come first if `source` and quota allow them, and otherwise the lender's. GPUs of another user are never lent.
     fn devices_for(
@@ -223,13 +230,16 @@ impl State {
         lender: &Attempt,
         need: &Resources,
     ) -> Option<(Devices, Devices)> {
+        // Amounts are thousandths of one GPU. `free` is what no attempt holds, and `unused` adds what the waiting attempts
+        // lend.
         let (count, per_device) = need.gpus()?.parts();
         let free = self.node(lender.node)?.gpus.free();
         let unused = self.measure_unused_gpus(offer, lender.node, free.len())?;
         let is_free = |device: usize| free[device] >= per_device;
         let is_lent = |device: usize| unused[device].saturating_sub(free[device]) >= per_device;
 
-        // List the GPUs that have room for the borrower: the freest first, and then the lender's.
+        // List the GPUs that have room for the borrower: the freest first, and then the lender's. Those that bookings keep from
+        // it are left out, and an exclusive GPU, which holds one run at a time, must be wholly unused.
         let booked = self.find_gpus_booked_for_others(offer.child, lender);
         let booked = booked.union(self.find_gpus_limited_by_bookings(offer.child, lender));
         let usable = self.find_usable_gpus(lender.node, offer.child).difference(booked);
@@ -242,6 +252,7 @@ impl State {
         let of_lender = lender.granted_devices();
         devices.compact_sort_by_key(|device| (Reverse(free[*device]), !of_lender.contains(*device), *device));
 
+        // Quota is needed only for the chosen GPUs that are not borrowed.
         let is_within_quota = |chosen: &[usize], shared: Devices| {
             // A GPU of which the lenders hold too small a part needs quota as if it were free.
             let taken: Devices =
@@ -265,6 +276,7 @@ impl State {
         }
 
         let chosen = devices.get(..count).filter(|chosen| is_within_quota(chosen, shared))?;
+        // A job may require all its GPUs to be of one model.
         let names = self.find_gpu_names(lender.node);
         let is_mixed = chosen.windows(2).any(|pair| names.find_model(pair[0]) != names.find_model(pair[1]));
         let must_be_uniform = self.settings(offer.child).is_some_and(|settings| settings.gpus.is_uniform);

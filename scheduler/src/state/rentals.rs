@@ -251,6 +251,7 @@ impl State {
     }
 
     /// Returns the tightest limit on further VMs for the pool `id`, or `None` if the pool rents no VMs.
+    /// The result has the number of VMs that may still be rented, with the kind, the value and the usage of that limit.
     pub fn spending_room(&self, id: PoolId, wall: WallMicros) -> Option<SpendingRoom> {
         let meters = self.meters(id)?;
         let settings = &self.pool(id)?.settings;
@@ -263,8 +264,10 @@ impl State {
         let vms = limit.saturating_sub(used);
         let mut tightest = SpendingRoom { vms, is_of_account: true, kind: SpendingKind::Vms, limit, used };
 
+        // Then apply the limits in money, of the pool and of its account. `meter` has what each has spent and is spending.
         for MeteredLimits { limits, meter, is_of_account } in meters {
             let headroom = |vms, kind, limit, used| SpendingRoom { vms, is_of_account, kind, limit, used };
+            // A price of 0 is unknown. A limit in money could not be enforced then, so it allows no VM.
             if price == 0 && limits.any() {
                 return Some(headroom(0, SpendingKind::NoPrice, 0, 0));
             }

@@ -171,10 +171,13 @@ impl State {
         }
         let attempt = self.attempt(fence)?;
         let stalls = self.stalls.get(&fence)?;
+        // Leave the agent time to capture stack traces, which the stop would destroy.
         if now < stalls.noticed.after(TIME_FOR_STACKS) {
             return None;
         }
 
+        // `rules` are those in force, from the job or else its pool, and `own` only the job's. A parent is excused for the time
+        // in which it waited for its children.
         let rules = self.stall_rules(attempt.slot.run);
         let own = self.own_stall_rules(attempt.slot.run);
         let on_stall = StallCheck {

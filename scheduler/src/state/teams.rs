@@ -106,6 +106,8 @@ impl State {
         }
     }
 
+    /// Declares, changes or deletes a team. `add` and `remove` list members, and `default_for` and `not_default_for` list the
+    /// users whose default team it becomes or ceases to be.
     pub(super) fn change_team(&mut self, change: &TeamChange) -> Result<Outcome, Refusal> {
         self.check_team_change(change)?;
         let TeamChange { workspace, team: name, add, remove, default_for, not_default_for, .. } = change;
@@ -117,7 +119,8 @@ impl State {
             team.default_for.retain(|user| !default_for.contains(user));
         }
 
-        // Choosing a team from sign-in as a default declares it, which must not open it to others.
+        // A team that users have only from signing in gets declared when one of them chooses it as the default. That must not
+        // open it to others, so it starts closed if the workspace has any closed team.
         let stays_closed =
             add.is_empty() && !default_for.is_empty() && of_workspace.values().any(|team| team.is_closed);
         let team = of_workspace
@@ -129,6 +132,7 @@ impl State {
         team.members.extend(add.iter().cloned());
         team.members.retain(|user| !remove.contains(user));
         team.is_closed = change.is_closed.unwrap_or(team.is_closed);
+        // The price and the sizes limit the team's serverless runs. A price of 0 removes its limit.
         if let Some(price) = change.max_price {
             team.max_price = (price > 0).then_some(price);
         }

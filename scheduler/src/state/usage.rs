@@ -183,10 +183,12 @@ impl State {
     /// Computes an attempt's usage up to now, with one entry for each month in which the attempt ran.
     fn compute_usage(&self, attempt: &Attempt) -> Vec<(UsageKey, Used)> {
         let Some(run) = self.run(attempt.slot.run) else { return Vec::new() };
+        // A run without a team is charged to the team of its pool, except in older logs.
         let counts_pools = self.has_reached(migration::USAGE_OF_POOLS);
         let team = if counts_pools { self.charged_team(attempt.slot.run) } else { run.team() };
 
-        // Measure the duration in cluster time, because the wall clock may have jumped during the attempt.
+        // Measure the duration in cluster time, because the wall clock may have jumped during the attempt. Then count back from
+        // the present wall time. All three are in milliseconds, and the wall clock in microseconds.
         let ran = self.now.since(attempt.placed).0;
         let end = self.wall.0 / 1000;
         let mut from = end.saturating_sub(ran);
@@ -202,6 +204,7 @@ impl State {
                 team: team.into(),
                 user: principal::user_of(self.owner(attempt.slot.run)).into(),
             };
+            // The attempt itself counts once, in its last month.
             let used = Used {
                 attempts: u64::from(to == end),
                 time,

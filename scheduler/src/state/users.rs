@@ -172,6 +172,7 @@ impl Users {
         Arc::make_mut(&mut self.unix_users).retain(|owner, _| is_needed(owner));
     }
 
+    /// Applies `change` to the table of users at the time `wall`. The caller checks the requester's rights.
     pub(crate) fn change(&mut self, change: &UserChange, wall: WallMicros) -> Result<(), Refusal> {
         match change {
             UserChange::Add { name, token, roles, requests_per_second, unix_user, lifetime } => {
@@ -183,10 +184,12 @@ impl Users {
                 self.add_with_unix_user(name, user, unix_user.as_deref())
             }
             UserChange::SetRole { name, workspace, role } => {
+                // A person who signs in has roles from the identity provider, whose next response would undo this change.
                 self.check_local(name)?;
                 if let Some(workspace) = workspace.as_deref() {
                     check_name("workspace", workspace)?;
                 }
+                // `keep_an_owner` makes the change, unless it would leave the cluster without an owner.
                 self.keep_an_owner(name, |user| user.roles.set(workspace.as_deref(), *role))
             }
             UserChange::SetToken { name, token, lifetime } => {
@@ -204,6 +207,7 @@ impl Users {
             UserChange::SetGroupRights { name, person, rights } => {
                 self.set_group_rights(name, person, rights)
             }
+            // Session keys and one-time links are remembered as spent for their `lifetime`, so that they do not work again.
             UserChange::SignOut { name, keys, lifetime } => self.spend_keys(name, keys, *lifetime, wall),
             UserChange::UseLink { name, link, .. } if self.is_spent(name, link) => Err(Refusal::TokenInUse),
             UserChange::UseLink { name, link, lifetime } => self.spend_keys(name, &[*link], *lifetime, wall),
@@ -221,11 +225,13 @@ impl Users {
                 Ok(())
             }
             UserChange::Remove { name } => {
+                // Dropping the roles first refuses the removal of the cluster's last owner.
                 self.keep_an_owner(name, |user| user.roles = Roles::default())?;
                 Arc::make_mut(&mut self.by_name).remove(name);
                 Ok(())
             }
             UserChange::RevokeServerToken { token } => {
+                // Without the server's token, only an owner can administer the cluster.
                 if !self.has_owner() {
                     return Err(Refusal::LastOwner(SERVER_USER.to_owned()));
                 }

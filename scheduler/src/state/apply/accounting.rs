@@ -126,6 +126,7 @@ impl State {
         self.count_queued_runs(&mut changes.iter().filter_map(find_run));
     }
 
+    /// Sets or removes one run quota, which bounds what the runs of a team, a user or everyone may use, and recounts the usage.
     pub(super) fn set_run_quota(
         &mut self,
         change: &RunQuotaChange,
@@ -149,21 +150,24 @@ impl State {
         quota.set(&change, self.moment());
         check_limit("the number of different quotas", quota.count_scopes() as u64, agreed::QUOTA_SCOPES)?;
 
-        let before: Vec<(PoolId, bool)> =
+        // Note which pools keep the runs of different users apart in their queues, since a run quota can change that.
+        let splits_before: Vec<(PoolId, bool)> =
             self.pools().map(|(id, _)| (id, self.tells_people_apart(id))).collect();
 
+        // A quota may be set before its workspace exists. One that stands for a quota of the machines' region creates none.
         if let Some(workspace) = &change.key.scope.workspace
             && change.key.to_machines_key().is_none()
         {
             self.ensure_workspace(workspace);
         }
 
+        // Install the copy. A budget that is removed and set again keeps its spending, so that this does not renew it.
         let before_change = std::mem::replace(&mut self.run_quota, quota);
         self.carry_run_budgets(&before_change, &change.key.scope);
         self.run_quota = self.recount_quota();
 
         // A pool that starts or ceases to tell people apart needs its queue rebuilt.
-        for (id, was_split) in before {
+        for (id, was_split) in splits_before {
             if was_split != self.tells_people_apart(id) {
                 context.touch(IndexUpdate::Order(id));
             }
@@ -185,6 +189,7 @@ impl State {
     }
 }
 
+/// Refuses the key of a run quota if a name in it is invalid or too long, or if it lacks a workspace that it needs.
 #[deny(clippy::wildcard_enum_match_arm)]
 fn check_key(key: &RunQuotaKey) -> Result<(), Refusal> {
     let bad = |reason: &str| Err(Refusal::BadQuota { key: key.to_string(), reason: reason.into() });
@@ -220,6 +225,7 @@ fn check_key(key: &RunQuotaKey) -> Result<(), Refusal> {
         }
     }
 
+    // Only the quota for everyone in the region of joined machines spans workspaces.
     match &key.scope.workspace {
         Some(workspace) => check_name("workspace", workspace),
         None if key.to_machines_key().is_some() && key.holder == QuotaHolder::Everyone => Ok(()),

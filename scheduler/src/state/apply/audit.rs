@@ -87,6 +87,7 @@ impl State {
     }
 
     /// Adds to `plain` the workspace that the command concerns and the values that it sets.
+    /// `plain` is the command's description by action and target alone. Commands with nothing to add return it unchanged.
     fn add_details(&self, command: &ClientCommand, plain: Description) -> Description {
         match command {
             ClientCommand::EvictNode { node, .. }
@@ -158,23 +159,26 @@ impl State {
 
     /// Returns one description of a user change for each scope in which the user has a role, because the change
     /// concerns each of those workspaces and belongs in the log of each.
+    /// A scope is a workspace, or `None` for the cluster. `plain` describes the change without regard to scopes.
     fn describe_in_each_scope(&self, change: &UserChange, plain: Description) -> Vec<Description> {
         let name = change.name();
         let described: Vec<Description> = match change {
+            // `plain` is enough for these: a role names its own workspace, and a renewal changes no role.
             UserChange::SetRole { .. } | UserChange::RenewSignIn { .. } => Vec::new(),
             UserChange::SignIn(new) => self.describe_group_rights(name, &new.rights, &plain),
             UserChange::SetGroupRights { rights, .. } => self.describe_group_rights(name, rights, &plain),
+            // The log of each scope shows only the new user's role in that scope.
             UserChange::Add { roles, unix_user, .. } => {
                 let in_scope = |scope: Option<&str>| {
                     let role = match scope {
                         Some(workspace) => roles.workspaces.get(workspace).copied(),
                         None => roles.cluster,
                     };
-                    let mut here = Roles::default();
-                    here.set(scope, role);
+                    let mut role_in_scope = Roles::default();
+                    role_in_scope.set(scope, role);
 
                     let unix_user = unix_user.as_ref().map(|name| format!(", Unix user {name}"));
-                    let target = format!("{name}: {here}{}", unix_user.unwrap_or_default());
+                    let target = format!("{name}: {role_in_scope}{}", unix_user.unwrap_or_default());
                     Description { action: plain.action.clone(), workspace: scope.map(str::to_owned), target }
                 };
                 roles.scopes().map(in_scope).collect()
@@ -193,6 +197,7 @@ impl State {
             }
         };
 
+        // A change that concerns no scope must still be logged once.
         if described.is_empty() { vec![plain] } else { described }
     }
 
@@ -277,6 +282,7 @@ fn format_setting(setting: &RunSetting) -> String {
 /// Describes a command by its action and its target, without the values that it sets.
 fn summary(command: &ClientCommand) -> Description {
     use ClientCommand as Cmd;
+    // Both take the action first and its target last. `of` logs in the workspace between them, `cluster` in none.
     let of = in_workspace;
     let cluster = in_cluster;
 
@@ -503,6 +509,7 @@ fn describe_asset(AssetCommand { key, change, .. }: &AssetCommand) -> Descriptio
 /// Describes a change of a user, including the roles or limits that it sets.
 fn describe_user_change(change: &UserChange) -> Description {
     let none = || "none".to_owned();
+    // `workspace` is the one whose log gets the entry, and `given` is the text that follows the user's name.
     let (workspace, given) = match change {
         UserChange::Add { roles, unix_user: None, .. } => (None, roles.to_string()),
         UserChange::Add { roles, unix_user: Some(unix_user), .. } => {
@@ -514,6 +521,7 @@ fn describe_user_change(change: &UserChange) -> Description {
         UserChange::SetRate { requests_per_second, .. } => {
             (None, requests_per_second.map_or_else(none, |rate| rate.to_string()))
         }
+        // A token's ceiling is the highest role that it grants, so `Owner` restricts nothing and is not mentioned.
         UserChange::AddToken { token_name, ceiling: AccessRole::Owner, .. }
         | UserChange::RevokeToken { token_name, .. } => (None, token_name.clone()),
         UserChange::AddToken { token_name, ceiling, .. } => {

@@ -18,6 +18,7 @@ use std::collections::BTreeMap;
 use tidegate_types::names::check_name;
 
 impl State {
+    /// Creates, replaces, extends or deletes a booking. A refusal changes nothing.
     pub(super) fn change_booking(
         &mut self,
         command: &BookingCommand,
@@ -25,6 +26,7 @@ impl State {
     ) -> CommandReply {
         let (workspace, name) = command.key();
         let known = self.find_booking(workspace, name).cloned();
+        // Note which pools keep the runs of different users apart in their queues, since a booking can change that.
         let was_split: Vec<(PoolId, bool)> =
             self.pools().map(|(id, _)| (id, self.tells_people_apart(id))).collect();
 
@@ -43,17 +45,21 @@ impl State {
                 self.check_booking_conflicts(&extended)?;
                 Some(extended)
             }
+            // The booking has changed or gone since the extension was computed, so the extension is dropped.
             (BookingCommand::Extend { .. }, _) => return Ok(Outcome::Done),
             (BookingCommand::Delete { .. }, Some(_)) => None,
             (BookingCommand::Delete { .. }, None) => {
+                // The name is unchecked input, so the refusal quotes only its start.
                 return Err(Refusal::UnknownBooking(name.chars().take(300).collect()));
             }
         };
 
+        // The number of bookings is limited, so a new one may have to replace one that has ended.
         if known.is_none() {
             self.make_space_for_booking()?;
         }
 
+        // Replan the booking's previous pool and its new one.
         for stored in known.iter().chain(&replacement) {
             context.touch(IndexUpdate::Pool(stored.pool));
         }
@@ -73,6 +79,7 @@ impl State {
     }
 
     /// Checks a new or changed booking, and returns it as it is stored.
+    /// `known` is the stored booking of the same name, if there is one.
     fn admit_booking(
         &self,
         booking: &Booking,
@@ -100,6 +107,7 @@ impl State {
             Some(known) if books_gpus && known.pool == pool => known.gpus.clone(),
             _ => BTreeMap::new(),
         };
+        // The revision is the index of this log entry, by which later commands notice that the booking has changed.
         let stored = StoredBooking { booking: booking.clone(), pool, revision: self.applied, gpus };
 
         self.check_personal_booking(&stored)?;
@@ -125,7 +133,8 @@ impl State {
     /// Refuses a booking whose resources do not exist in `pool`, or cannot be kept for its holder.
     fn check_booked_resources(&self, booking: &Booking, pool: PoolId) -> Result<(), Refusal> {
         let is_in_pool = |node: &NodeId| self.node(*node).is_some_and(|node| node.pool == pool);
-        let is_owned =
+        // Only joined machines and the server's own machine are there to stay. Other pools get VMs on demand.
+        let has_fixed_nodes =
             self.machines.has_pool(pool) || self.pool(pool).is_some_and(|pool| pool.is_this_machine());
 
         let flaw = match &booking.resources {
@@ -143,7 +152,7 @@ impl State {
                 .iter()
                 .find(|node| !is_in_pool(node))
                 .map(|node| format!("pool {} has no node {node}", booking.pool)),
-            BookedResources::WholePool if is_owned => None,
+            BookedResources::WholePool if has_fixed_nodes => None,
             BookedResources::WholePool => Some(format!(
                 "pool {} gets VMs on demand; book a number of GPUs, or drain the pool",
                 booking.pool

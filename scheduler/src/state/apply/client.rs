@@ -30,6 +30,7 @@ fn find_source(command: &Cmd) -> LoanSource {
 }
 
 impl State {
+    /// Passes a client's command to its handler, and returns the reply. The user's rights have already been checked.
     pub(super) fn apply_client(&mut self, command: &Cmd, context: &mut ApplyContext<'_>) -> CommandReply {
         match command {
             Cmd::Submit(submit) | Cmd::BareSubmit(submit) => self.submit_job(submit, context),
@@ -90,6 +91,7 @@ impl State {
             Cmd::JoinController { token } => self.join_controller(token, context),
             Cmd::RevokeMachine { node } => self.revoke_machine(*node, context),
             Cmd::MachineStopped { node } => self.on_machine_stopped(*node, context),
+            // This wrapper only adds the user who sent the command.
             Cmd::Requested(request) => self.apply_client(&request.command, context),
             Cmd::ChangeUser(change) => self.change_user(change, context),
             Cmd::Act(act) => self.permit(act),
@@ -104,6 +106,8 @@ impl State {
         command.asset().map_or(Ok(Outcome::Done), |asset| self.change_environment(&asset, context))
     }
 
+    /// Stores a secret, either for the whole workspace or, if `is_personal`, for `requester` alone. `key` is the encrypted key
+    /// of all secrets, and `requester` is `None` if the server itself sent the command.
     fn set_secret(
         &mut self,
         (workspace, name): (&str, &str),
@@ -122,6 +126,7 @@ impl State {
             return Ok(Outcome::Done);
         }
 
+        // Whoever stores the first value owns a shared secret. Older logs replay without owners.
         let is_new = self.secrets.get(workspace, name).is_none();
         self.secrets.set(workspace, name, key, value, self.wall)?;
         if is_new && self.has_reached(migration::OWNERS) {
@@ -325,9 +330,11 @@ impl State {
         let only = if run.gang().is_some() { None } else { only };
         let has_ended = run.ended.is_some();
 
+        // Remember the attempt counts, so that numbering continues after a retry. Older logs replay without them.
         if keeps_numbering {
             attempt_numbers::note_cancel(run, only);
         }
+        // Waiting elements end at once, and come back as ranges of indexes. Those on nodes must be stopped first.
         let ranges = run.elements.cancel_waiting(only);
         if only.is_none() && !has_ended {
             run.cancel_requested = true;
@@ -350,6 +357,7 @@ impl State {
         }
 
         context.touch(IndexUpdate::Run(id));
+        // The run ends now if nothing has to stop. A mutant is a deliberate bug that only tests switch on.
         if !mutants::is(Mutant::CancelForgetsToEnd) {
             self.close_if_over(id, context);
         }
@@ -367,6 +375,7 @@ impl State {
     }
 
     /// Queues the failed and cancelled elements of one run again, and returns their number.
+    /// `element` restricts this to one element, except in a gang.
     pub(super) fn retry_elements(
         &mut self,
         id: RunId,
@@ -378,24 +387,27 @@ impl State {
         let name = run.name.to_string();
         let nothing = || Refusal::NothingToRetry(name.clone());
 
+        // A retried element gets its retries back, but its attempts are numbered on. Older logs replay with numbering from 1.
         let keeps_numbering = self.has_reached(migration::PAST_ATTEMPTS);
         let run = self.runs.get_mut(id).ok_or_else(nothing)?;
         let was_over = run.ended.is_some();
         let is_gang = run.gang().is_some();
-        let mut tries = |element, ending| {
+        let mut fresh_tries = |element, ending| {
             let tries = attempt_numbers::tries_after_retry(&mut run.terms, run.retries, element, ending);
             if keeps_numbering { tries } else { Tries::default() }
         };
         let elements = match run.elements.ending() {
-            _ if !is_gang => run.elements.retry_with(element, &mut tries),
+            _ if !is_gang => run.elements.retry_with(element, &mut fresh_tries),
+            // A gang that has not ended, or has completed, has nothing to retry.
             None | Some(Ending::Completed) => 0,
-            // A gang starts again as a whole, including completed members.
-            Some(ending) => run.elements.reopen(tries(0, ending)).len() as u64,
+            // A gang starts again as a whole, including completed members. It keeps its attempt counts under element 0.
+            Some(ending) => run.elements.reopen(fresh_tries(0, ending)).len() as u64,
         };
         if elements == 0 {
             return Err(nothing());
         }
 
+        // Undo what ended the run, and start its wait anew.
         run.cancel_requested = false;
         run.elements.set_not_needed(false);
         run.waits_since = self.now;
@@ -407,6 +419,7 @@ impl State {
             context.touch(IndexUpdate::Run(id));
         }
         context.event(What::Retried { run: id, element });
+        // An elastic run starts again from its minimum size. Backfill may now have to plan the run by its time limit.
         self.restore_min_size(id, context);
         self.update_backfill_time(id, context);
         Ok(elements)

@@ -12,7 +12,8 @@ use crate::state::runs::{Attempt, RunExtras, find_service_level};
 use crate::time::Millis;
 
 impl State {
-    /// Stops attempts together with the other members of their gangs. `by` is the run that gets their resources.
+    /// Stops the attempts `victims` together with the other members of their gangs. `by` is the run that gets their resources,
+    /// or `None` if a booking does. Returns `None` if the planner's decision no longer fits.
     pub(super) fn displace(
         &mut self,
         by: Option<RunId>,
@@ -23,22 +24,26 @@ impl State {
         let find_running = |fence: &Fence| self.attempt(*fence).filter(|attempt| attempt.stopping.is_none());
         let runs =
             || victims.iter().filter_map(find_running).filter_map(|attempt| self.run(attempt.slot.run));
+        // If all victims have ended or are stopping already, there is nothing to do.
         let pool = runs().next()?.pool;
 
         let is_valid = match by {
             // A client may have deleted the booking since this was planned.
             None => self.list_pool_bookings(pool).next().is_some(),
+            // The run must still wait, and every victim must still be running and not protected from preemption.
             Some(by) => {
                 self.run(by)?.startable() > 0
                     && runs().filter(|run| !run.is_protected()).count() == victims.len()
             }
         };
+        // Machine versions before bookings refuse this command.
         if !is_valid || !self.has_reached(migration::BOOKINGS) {
             return None;
         }
 
         let running: Vec<Fence> = victims.iter().copied().filter(|fence| self.is_running(*fence)).collect();
         self.stop_attempts(&running, &StopRequest { by, ..StopRequest::new(cause) }, context);
+        // Moving a run starts the pool's cooldown between preemptions.
         if cause == StopCause::Relocated {
             self.pools.get_mut(&pool)?.preempted = self.now;
         }
@@ -100,7 +105,8 @@ impl State {
         }
     }
 
-    /// Counts the time of an attempt that has ended, for the order of yields and for predictions.
+    /// Adds the time of an attempt that has ended to its run's service: the time that the run has had so far. A run yields its
+    /// place only to runs that have had less. An attempt that ended by itself teaches the pool a run time instead.
     pub(super) fn count_service(&mut self, attempt: &Attempt, end: &End, context: &mut ApplyContext<'_>) {
         let id = attempt.slot.run;
         let now = self.now;
@@ -111,6 +117,8 @@ impl State {
             return;
         }
 
+        // The time slice is how long a run executes before it may have to yield. A run that has moved falls back on that of the
+        // pool it was submitted to, except in older logs. Without a slice or predictions, nothing reads the service.
         let find_time_slice = |pool| self.pool_options.get(&pool)?.yield_after;
         let home = if self.has_reached(migration::LASTING_GUEST_RECORDS) { self.home_pool(id) } else { None };
         let time_slice = find_time_slice(run.pool).or_else(|| find_time_slice(home?));
@@ -120,19 +128,21 @@ impl State {
 
         // An attempt that ended by itself shows how long the whole run takes.
         let ran = now.since(attempt.placed);
-        let before = run.service();
+        let earlier = run.service();
         if attempt.stopping.is_none() && matches!(end, End::Succeeded | End::Exited { .. } | End::TimedOut) {
-            return self.learn_run_time(id, before.served.after(ran));
+            return self.learn_run_time(id, earlier.served.after(ran));
         }
 
         // The elements of an array are interrupted individually, so the run records their mean service time.
-        let served = before.served.after(Millis(ran.0 / u64::from(run.elements.count() / run.members())));
+        let served = earlier.served.after(Millis(ran.0 / u64::from(run.elements.count() / run.members())));
         let change = |extras: &mut RunExtras| {
             extras.service.served = served;
+            // The level rises each time that the service doubles, so long runs change places ever more rarely.
             extras.service.level = time_slice.map_or(0, |slice| find_service_level(served, slice));
             if attempt.stopping == Some(StopCause::Yielded) {
                 extras.service.yielded_at.get_or_insert(now);
             }
+            // A run takes at least as long as it has already run.
             extras.predicted_time = extras.predicted_time.map(|predicted| predicted.max(served));
         };
         self.change_extras(id, &change, context);

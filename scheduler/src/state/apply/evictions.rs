@@ -23,12 +23,14 @@ impl State {
     /// Handles an eviction by the provider. The node is gone after `notice`.
     pub(super) fn on_node_evicted(&mut self, id: NodeId, notice: Millis, context: &mut ApplyContext<'_>) {
         let Some(node) = self.nodes.get(&id).filter(|node| node.is_up() || node.is_coming()) else { return };
+        // A repeated notice changes nothing. A notice of 0 says that the node is gone now.
         let had_notice = node.phase == (NodePhase::Draining { why: Draining::Evicted });
         if had_notice && notice.0 > 0 {
             return;
         }
 
-        // An eviction counts once, although the provider reports both its notice and its end.
+        // An eviction counts once, although the provider reports both its notice and its end. Older logs count both. It also
+        // counts for the pool's offer, the VM size among which serverless runs choose.
         let is_new = !had_notice || !self.has_reached(migration::EVICTIONS_ONCE);
         if is_new && let Some(pool) = self.pools.get_mut(&node.pool) {
             pool.evictions += 1;
@@ -36,6 +38,7 @@ impl State {
                 offer.evictions.add_eviction(self.now);
             }
         }
+        // A pool of rented VMs remembers when each zone last evicted one.
         if let Some(pool) = self.rentals.pools.get_mut(&node.pool) {
             pool.evicted.insert(node.domain.to_string(), self.now);
         }
@@ -44,6 +47,7 @@ impl State {
         self.record_node(id, NodeChange::Evicted { notice_ms: notice.0 }, context);
         self.drain_node(id, Draining::Evicted, context);
 
+        // The attempts get the notice to stop. If the node is gone, no report will come, so they are ended here.
         let is_node_gone = notice.0 == 0;
         let reason = format!("stopped because node {id} was evicted");
         let request = StopRequest::new(StopCause::Evicted).with_reason(reason);
@@ -78,13 +82,15 @@ impl State {
         Ok(Outcome::Done)
     }
 
-    /// Drains a node for the pool that is entitled to its quota.
+    /// Drains the node `id` and preempts its attempts, so that the pool `to` gets back the quota that the node borrows. Returns
+    /// `None` if the planner's decision no longer fits.
     pub(super) fn reclaim_node(
         &mut self,
         id: NodeId,
         to: PoolId,
         context: &mut ApplyContext<'_>,
     ) -> Option<()> {
+        // A node in a fair-share drain can still be reclaimed, but not one with a run that is protected from preemption.
         let node = self.nodes.get(&id).filter(|node| node.is_ready() || node.gives_way())?;
         let protected = |fence: &Fence| {
             let run = self.attempts.get(fence).and_then(|attempt| self.runs.get(attempt.slot.run));
@@ -94,6 +100,7 @@ impl State {
             return None;
         }
 
+        // The reason is shown to the stopped runs' owners, so it names no pool of another workspace.
         let for_pool = self.pools.get(&to)?.settings.name.clone();
         let reason = if self.pools.get(&to)?.workspace == self.pools.get(&node.pool)?.workspace {
             format!("stopped because pool {for_pool} reclaimed the quota of node {id}")
@@ -101,6 +108,7 @@ impl State {
             format!("stopped because another workspace reclaimed the quota of node {id}")
         };
 
+        // This starts the pool's cooldown between preemptions.
         if let Some(pool) = self.pools.get_mut(&node.pool) {
             pool.preempted = self.now;
         }
@@ -207,7 +215,11 @@ impl State {
         }
     }
 
-    /// Stores a new checkpoint, which counts as progress only if it `is_save`. The checkpoint of a superseded attempt is ignored.
+    /// Stores `content` as the newest checkpoint of the attempt `fence`, and confirms that to its agent. The checkpoint of a
+    /// superseded attempt is ignored.
+    ///
+    /// `is_save` says that the program has saved new state in it, and only that counts as progress. Otherwise just other files,
+    /// such as logs, have changed.
     pub(super) fn store_checkpoint(
         &mut self,
         fence: Fence,
@@ -216,6 +228,7 @@ impl State {
         context: &mut ApplyContext<'_>,
     ) {
         let now = self.now;
+        // Older logs replay without these two records.
         let keeps_stored_time = self.has_reached(migration::STORED_SAVE_TIMES);
         let keeps_interval = self.has_reached(migration::OFFERS);
         let Some(attempt) = self.attempts.get_mut(&fence) else { return };
@@ -228,10 +241,11 @@ impl State {
         // from.
         let known = extras.checkpoints.get(&slot.element).copied();
         let is_new = known.is_none_or(|kept| kept.content != content);
+        // The save dates from when the node captured it, which may be well before its upload ended.
         let captured = if is_new { attempt.captured.take() } else { None };
         let saved = captured.unwrap_or(now);
 
-        // Count the work since the previous save as progress.
+        // A run with a deadline counts the work since the previous save as progress. Its first element stands for all.
         let counts_work = extras.deadline.is_some() && !mutants::is(Mutant::LoseWork);
         if is_save && is_new && slot.element == 0 && counts_work {
             extras.worked = extras.worked.after(saved.since(attempt.saved));
@@ -239,6 +253,7 @@ impl State {
         if is_save && is_new && keeps_interval {
             extras.save_interval = Some(saved.since(attempt.saved));
         }
+        // Work up to this save is no longer lost by a stop. A known save counts too if it is the attempt's first.
         if is_save && (is_new || attempt.saved == attempt.placed) {
             attempt.saved = saved;
             attempt.stored = if keeps_stored_time && saved != now { Some(now) } else { None };
@@ -259,17 +274,19 @@ impl State {
             context.event(What::Checkpointed { slot, fence, content });
         }
 
+        // Bill the work that is now safe, let the run be stopped at this checkpoint, and notify those who follow its saves.
         if is_new && is_save {
             self.bill_attempt(fence);
             self.on_checkpoint_stored(slot.run, context);
             self.announce_save(slot);
         }
+        // An elastic run estimates the time between its checkpoints.
         if is_new {
             self.record_elastic_checkpoint(&previous, is_save.then_some(saved), context);
         }
     }
 
-    /// Handles a provider's refusal. All pools that the shortage affects back off.
+    /// Handles a provider's refusal to create the node `id`. `scarce` says what is short, and so which pools back off.
     pub(super) fn on_node_refused(
         &mut self,
         id: NodeId,
@@ -283,15 +300,18 @@ impl State {
         let region = pool.settings.region.clone();
         let tier = pool.settings.tier;
         let family = pool.settings.size.family.clone();
+        // Runs whose claims wait for new nodes of this pool learn of the refusal. Throttling only delays a node.
         if is_coming && scarce != Scarcity::Throttled {
             self.refuse_claims(node.pool);
         }
 
+        // Find the group of pools that share the shortage.
         let source = match scarce {
             // A stock-out makes only this pool back off. It is no failed boot, even if the cloud had accepted the request.
             Scarcity::Stock if is_coming && self.has_reached(migration::LATE_SHORTAGES) => {
                 return self.fail_node(id, reason, context);
             }
+            // Older logs replay it as a failed boot.
             Scarcity::Stock if is_coming => return self.on_node_failed(id, reason, context),
             Scarcity::Stock => return,
             Scarcity::Family => Source::Family { region, family, tier },

@@ -48,9 +48,11 @@ impl State {
         self.failing.get(&node)?.evidence.as_deref()
     }
 
-    /// Records the outcome of the attempt that `report` ends, for the failure rates. Returns the attempt's nodes if it
-    /// has failed or stalled.
+    /// Adds the outcome of the attempt that `report` ends to its pool's recent outcomes, from which failure rates are computed.
+    /// Returns the nodes that now need a review: those of the attempt or its gang, if it failed or stalled. Returns `None`
+    /// after a success, and if the outcome does not count.
     pub(super) fn record_outcome(&mut self, report: &Report) -> Option<Vec<NodeId>> {
+        // Older logs replay without failure rates.
         if !self.has_reached(migration::FAILURE_RATES) {
             return None;
         }
@@ -59,19 +61,24 @@ impl State {
         let run = self.run(slot.run)?;
 
         let element = match run.gang() {
-            // A gang has one outcome, which is that of the first member to end.
+            // A gang has one outcome, stored under element 0. It is that of the first member to end, when all are still placed.
             Some(_) if run.elements.counts().placed == run.elements.count() => 0,
+            // Only the first elements of an array count, so that one array does not crowd out all other runs.
             None if slot.element < COUNTED_ELEMENTS => slot.element,
             Some(_) | None => return None,
         };
 
+        // An end that has nothing to do with the node, such as a time limit or a preemption, has no kind.
         let kind = self.outcome_kind(attempt, report)?;
         let nodes: BTreeSet<NodeId> =
             self.gang_members(report.fence).map(|(_, member)| member.node).collect();
+        // The failure of a very large gang says too little about any one of its nodes.
         if nodes.len() > LARGEST_GANG {
             return None;
         }
 
+        // Failures with the same root run, such as the trials of a sweep, count as one incident. Owners are only compared, so a
+        // hash of the name is enough.
         let outcome = AttemptOutcome {
             slot: Slot { element, ..slot },
             root: self.trees.ancestors(slot.run).last().unwrap_or(slot.run),

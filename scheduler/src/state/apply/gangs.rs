@@ -29,17 +29,19 @@ impl State {
     ) -> Option<()> {
         let run = self.runs.get(id).filter(|run| run.gang().is_some())?;
 
-        // An elastic run may start with more members than its minimum.
+        // An elastic run may start with more members than its minimum, in the largest of its allowed sizes that fits the
+        // places.
         let elastic = run.elastic().filter(|elastic| elastic.may_borrow(self.now));
         let size = elastic.and_then(|elastic| elastic.round_down(places.len() as u32));
         let count = size.unwrap_or(run.elements.count()) as usize;
+        // All members must still be waiting, and each needs a place. A mutant is a deliberate bug that only tests switch on.
         if run.startable() != run.elements.count()
             || (places.len() != count && !mutants::is(Mutant::PartialGang))
         {
             return None;
         }
 
-        // A claim may already have paid for the quota and the workspace's slots.
+        // The workspace limits how many elements run at once, and run quotas apply. A claim may already have paid for both.
         let exceeds_limit = (self.workspaces.get(&run.workspace)?.room() as usize) < count;
         let is_within_limits = || {
             (!exceeds_limit || mutants::is(Mutant::CrowdWorkspace))
@@ -49,7 +51,8 @@ impl State {
             return None;
         }
 
-        // The provider may have reported a node's domain since this was planned.
+        // A gang that requires one domain must still be in one: the provider may have reported a node's domain since this was
+        // planned. Older logs replay without this check.
         let domain = |place: &Place| self.nodes.get(&place.node).map(|node| &node.domain);
         if self.has_reached(migration::GANG_DOMAINS)
             && run.gang()?.topology == Topology::Required
@@ -58,11 +61,13 @@ impl State {
             return None;
         }
 
+        // The gang has all its nodes, so the back-off after failing to get them ends.
         if let Some(run) = self.runs.get_mut(id) {
             run.reset_gang_delay();
         }
 
-        // A gang that was cancelled during a restart, and then retried, is still marked as restarting.
+        // A gang that was cancelled during a restart, and then retried, is still marked as restarting. Older logs keep the
+        // mark.
         if self.has_reached(migration::INTERRUPTED_RESTARTS) {
             self.end_gang_restart(id);
         }
@@ -97,6 +102,7 @@ impl State {
     }
 
     /// Decides what happens to a member whose attempt ended, and to the other members.
+    /// `verdict` is what would happen to the member in `slot` if it ran alone. Returns the verdict that holds in its gang.
     pub(super) fn settle_gang_member(
         &mut self,
         slot: Slot,
@@ -107,7 +113,9 @@ impl State {
         let canceled = run.cancel_requested;
         let Some(extras) = run.terms.as_mut() else { return verdict };
 
+        // `restart` is set while the gang stops in order to start again, and holds the attempt counts that all members get.
         match (verdict, extras.restart) {
+            // A cancelled gang never restarts.
             (AttemptVerdict::Ended(ending), _) if canceled => AttemptVerdict::Ended(ending),
             // The gang is restarting, so the member is requeued regardless of how it ended.
             (_, Some(tries)) => {
@@ -121,6 +129,7 @@ impl State {
                 self.stop_other_members(slot, context);
                 AttemptVerdict::Ended(ending)
             }
+            // This member begins a restart: those that have ended are queued again, and those that still run are stopped.
             (AttemptVerdict::Requeued(tries), None) => {
                 extras.restart = Some(tries);
                 for element in run.elements.reopen(tries) {

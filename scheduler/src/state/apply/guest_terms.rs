@@ -32,6 +32,7 @@ impl State {
         let run = self.run(id)?;
         let pool = self.pool(to)?;
         let home = self.read_home_terms(id)?;
+        // At home, and in a pool without rules, the run has the settings that it was admitted with.
         if self.home_pool(id) == Some(to) || !self.has_run_rules(to) {
             return Some((home, None));
         }
@@ -56,6 +57,7 @@ impl State {
         submit.scheduling.deadline = run.terms.as_ref().and_then(|extras| extras.deadline);
         submit.settings = self.settings(id).cloned().unwrap_or_default();
         submit.settings.partitions = None;
+        // The run keeps its class only if the new pool has one of that name.
         let options = self.pool_options.get(&to);
         let is_class_of_pool =
             |class: &String| options.is_some_and(|options| options.classes.contains_key(class));
@@ -63,6 +65,7 @@ impl State {
         submit.settings.attempts.time_limit = home.time_limit;
         submit.settings.stall_rules = home.stall_rules;
 
+        // This fills the pool's defaults into `submit`. Defaults for CPUs and memory can enlarge the need.
         let mut violation = self.impose_run_rules(to, &mut submit);
         if violation.is_none() && submit.need != home.need && !pool.can_hold(&submit.need) {
             violation =
@@ -87,25 +90,30 @@ impl State {
         self.find_terms_in(id, to)?.1
     }
 
-    /// Gives the run `id` its settings for the pool `to`. Returns those that it has at home, if they differ.
+    /// Gives the run `id` its settings for the pool `to`. Returns those that it has at home, in the pool that it was submitted
+    /// to, if they differ, so that the caller can keep them for its return.
     pub(super) fn adopt_terms(
         &mut self,
         id: RunId,
         to: PoolId,
         context: &mut ApplyContext<'_>,
     ) -> Option<Box<RuledTerms>> {
+        // In older logs, a run that moves keeps its settings.
         if !self.has_reached(migration::HELD_LIMITS) {
             return None;
         }
         let home = self.read_home_terms(id)?;
+        // A broken rule is ignored here, where only the settings are needed.
         let (terms, _) = self.find_terms_in(id, to)?;
 
         if terms != self.read_terms(id)? {
-            // The charge depends on the class, and is made again after the command.
+            // The run's charge against quotas of queued runs depends on its class. It is made again after the command.
             self.refund_queued_run(id);
             let run = self.runs.get_mut(id)?;
+            // The index finds the run by its demand, so give it the demand from before the change.
             context.touch(IndexUpdate::Settings(id, run.demand()));
 
+            // An unchanged priority keeps the band to which waiting has raised the run.
             if run.priority != terms.priority {
                 run.priority = terms.priority;
                 run.band = Band::of(terms.priority);

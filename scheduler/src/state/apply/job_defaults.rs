@@ -20,7 +20,8 @@ pub(super) fn apply_rules(
 ) -> Option<String> {
     let limits = if is_exempt { RunValues::default() } else { rules.limits };
 
-    // These limits also act as defaults. Otherwise they would refuse every job that does not set the value.
+    // The limits on time and on idle GPUs also act as defaults, and the default priority is lowered to its limit. Otherwise
+    // they would refuse every job that does not set the value.
     let mut implied = RunValues::default();
     implied.time = limits.time;
     implied.priority = Some(DEFAULT_PRIORITY);
@@ -38,6 +39,7 @@ pub(super) fn apply_rules(
     let members = if submit.scheduling.gang.is_some() { submit.count } else { 1 };
     let members = submit.settings.elasticity.map_or(members, |range| range.max);
     values.nodes = Some(members);
+    // The limit is on whole GPUs of all members together, and needs are in thousandths of a GPU.
     values.gpus = Some(submit.need.on(node_size).gpu_milli.saturating_mul(members).div_ceil(1000));
 
     if let Some(max) = limits.time.filter(|max| submit.settings.is_service && values.time > Some(*max)) {
@@ -65,6 +67,7 @@ fn apply_defaults(defaults: RunValues, submit: &mut Submit) {
         }
     }
 
+    // These fields always have a value, so `stated` tells whether the job chose one that equals the built-in default.
     if submit.priority == DEFAULT_PRIORITY && !submit.settings.stated.priority {
         submit.priority = defaults.priority.unwrap_or(DEFAULT_PRIORITY);
     }
@@ -75,7 +78,8 @@ fn apply_defaults(defaults: RunValues, submit: &mut Submit) {
         submit.grace = defaults.grace.unwrap_or(DEFAULT_GRACE);
     }
 
-    // Derive vCPUs and memory from the GPUs, and otherwise memory from the vCPUs.
+    // A job that asks for part of a node has 0 for what it does not state. Derive vCPUs and memory from its GPUs, which are in
+    // thousandths, and otherwise memory from the vCPUs.
     if let Need::Part(part) = &mut submit.need {
         let for_gpus = |each: u64| each.saturating_mul(part.gpu_milli.into()).div_ceil(1000);
         let vcpu = for_gpus(defaults.cpus_per_gpu.unwrap_or(0).into());

@@ -60,17 +60,26 @@ impl State {
         }
     }
 
-    /// Replaces as much as possible of the loan of the attempt `fence` with free capacity of its node, but takes no
-    /// more than `max`, and nothing of the `shared` GPUs.
-    fn take_free_capacity(&mut self, fence: Fence, max: Option<Resources>, shared: Devices) -> Option<()> {
+    /// Lets the borrowing attempt `fence` hold as much of its loan as its node has free, so that no other run is given that
+    /// part.
+    ///
+    /// `max_taken` bounds the CPUs and memory that it takes, but not the GPUs. `None` allows all that it still borrows. On the
+    /// `shared_with_lenders` GPUs it uses the waiting attempts' part, so it takes nothing there.
+    fn take_free_capacity(
+        &mut self,
+        fence: Fence,
+        max_taken: Option<Resources>,
+        shared_with_lenders: Devices,
+    ) -> Option<()> {
         let attempt = self.attempts.get_mut(&fence)?;
         let node = self.nodes.get_mut(&attempt.node)?;
         let before = attempt.clone();
 
-        let borrowed = max.or(attempt.granted().minus(&attempt.resources))?;
+        // `granted()` is all that the attempt may use, and `resources` is the part that it holds itself.
+        let wanted = max_taken.or(attempt.granted().minus(&attempt.resources))?;
         let mut taken = Resources {
-            vcpu: borrowed.vcpu.min(node.free.vcpu),
-            memory_mib: borrowed.memory_mib.min(node.free.memory_mib),
+            vcpu: wanted.vcpu.min(node.free.vcpu),
+            memory_mib: wanted.memory_mib.min(node.free.memory_mib),
             gpu_milli: 0,
         };
 
@@ -79,8 +88,8 @@ impl State {
             GpuNeed::Whole(_) => GpuNeed::Whole(1),
             part @ (GpuNeed::Share(_) | GpuNeed::None) => part,
         };
-        let own = attempt.devices.union(shared);
-        let devices = attempt.granted_devices().iter().filter(|device| !own.contains(*device));
+        let skipped = attempt.devices.union(shared_with_lenders);
+        let devices = attempt.granted_devices().iter().filter(|device| !skipped.contains(*device));
         for device in devices.filter_map(Devices::one) {
             if let Some(left) = node.gpus.minus(per_device, device) {
                 node.gpus = left;
@@ -89,6 +98,7 @@ impl State {
             }
         }
 
+        // Move what was taken from the node to the attempt, and into the usage of its team and its owner.
         node.free = node.free.minus(&taken)?;
         attempt.resources = attempt.resources.plus(&taken);
         let after = attempt.clone();

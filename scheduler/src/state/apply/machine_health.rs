@@ -32,11 +32,13 @@ impl State {
         context: &mut ApplyContext<'_>,
     ) {
         let is_revocation_final = self.has_reached(migration::FINAL_REVOCATIONS);
+        // A node that belongs to no joined machine stores its problem elsewhere.
         let Some(machine) = self.machines.node_mut(id) else {
             return self.on_local_node_checked(id, problem, context);
         };
 
-        // A report that was in flight during the revocation must not lift the cordon.
+        // A report that was in flight during the revocation must not lift the cordon. Older logs replay with that report
+        // applied.
         if machine.is_revoked && is_revocation_final {
             return;
         }
@@ -44,6 +46,7 @@ impl State {
         machine.problem = problem.map(str::to_owned);
         let is_drained = machine.drained.is_some();
         match self.nodes.get(&id).map(|node| &node.phase) {
+            // This does nothing if the checks pass.
             Some(NodePhase::Ready) => self.cordon_unhealthy(id, context),
             // A new VM that cannot take runs counts as a failed boot, because the next VM would have the same problem.
             Some(NodePhase::Requested | NodePhase::Booting) => {

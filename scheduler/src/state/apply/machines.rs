@@ -30,6 +30,7 @@ impl State {
         settings: &PoolSettings,
         context: &mut ApplyContext<'_>,
     ) -> CommandReply {
+        // All pools of machines count as one region for quota.
         let settings = settings.clone().with_region(MACHINES_REGION.to_owned());
         let known = self.workspace(&settings.workspace).and_then(|id| self.find_pool(id, &settings.name));
         if known.is_some_and(|(id, _)| !self.machines.has_pool(id)) {
@@ -42,6 +43,8 @@ impl State {
         let mut settings = settings.with_min_instances(nodes).with_max_instances(nodes);
         let is_new = known.is_none();
         let has_size = settings.has_size();
+        // A new pool without a node size is unequal: each machine becomes one node of its own size, and the pool has a
+        // placeholder capacity until the first joins. Such a pool cannot be given a size later.
         match known {
             Some((_, pool)) if has_size && pool.is_unequal() => return Err(stated_size(&settings.name)),
             _ if has_size => {}
@@ -53,12 +56,14 @@ impl State {
         let workspace = self.workspace(&settings.workspace);
         if let Some((id, _)) = workspace.and_then(|workspace| self.find_pool(workspace, &settings.name)) {
             self.machines.add_pool(id);
+            // Having a table of node sizes is what marks a pool as unequal.
             if is_new
                 && !has_size
                 && let Some(pool) = self.pools.get_mut(&id)
             {
                 pool.sizes = Some(BTreeMap::new());
             }
+            // A pruned pool was taken out of use, but kept its machines. Applying it again ends the drain that this caused.
             let was_pruned = self.pools.get_mut(&id).is_some_and(|pool| std::mem::take(&mut pool.is_pruned));
             if was_pruned {
                 self.follow_pool_drain(id, context);
@@ -174,12 +179,13 @@ impl State {
             return Ok(outcome);
         }
 
+        // The token names the pool, and may give the size of its nodes in case the pool must be created.
         let Admits::Workers { workspace, pool, node } = self.check_join_token(&joining.token)? else {
             return Err(Refusal::OtherJoinToken { admits: "controllers".into(), wanted: "worker".into() });
         };
         let found = self.workspace(&workspace).and_then(|id| Some(self.find_pool(id, &pool)?.0));
 
-        // A pool of VMs with this name may have been created after the token was issued.
+        // A pool of VMs with this name may have been created after the token was issued. Older logs replay without this check.
         if self.has_reached(migration::JOINS_CHECK_POOL)
             && found.is_some_and(|id| !self.machines.has_pool(id))
         {
@@ -191,6 +197,7 @@ impl State {
             Some(known) if known.deleting => return Err(Refusal::PoolDeleting(pool)),
             Some(known) if known.is_unequal() => None,
             Some(known) => Some(*known.capacity()),
+            // A new pool takes the token's size. Without one, older logs replay with the size of the first machine.
             None if node.is_some() || self.has_reached(migration::UNEQUAL_MACHINES) => node,
             None => Some(joining.capacity),
         };
@@ -215,6 +222,7 @@ impl State {
             is_revoked: false,
             problem: None,
         };
+        // Only a node that is a whole machine has a size of its own. The pool counts those sizes, and its number of nodes.
         let own_size = if node_size.is_some() { None } else { Some(joining.capacity) };
         let nodes =
             (0..count).map(|_| self.add_machine_node(id, machine.clone(), own_size, context)).collect();

@@ -32,12 +32,17 @@ impl State {
         }
     }
 
-    /// Stops a run that has just saved, and stores its claim on a cheaper place.
+    /// Stops a run that has just saved a checkpoint, and stores its claim on a cheaper place, where it restarts. It either
+    /// returns to low-priority VMs, or is merged onto another VM so that its own can be released.
+    ///
+    /// Returns `None` if the planner's decision no longer fits.
     pub(super) fn relocate(&mut self, relocation: &Relocation, context: &mut ApplyContext<'_>) -> Option<()> {
         let Relocation { run: id, fences, pool: to, places, purpose } = relocation;
         let run = self.run(*id)?;
         let pool = self.pool(*to)?;
 
+        // The attempts must still run, the new places must still be usable, and the run must allow preemption. Machine versions
+        // before offers refuse this command.
         let is_own = |fence: &Fence| self.attempt(*fence).is_some_and(|attempt| attempt.slot.run == *id);
         let is_running = fences.iter().all(|fence| is_own(fence) && self.is_running(*fence));
         let is_ready =
@@ -47,10 +52,12 @@ impl State {
         if !self.has_reached(migration::OFFERS) || !is_running || !is_open || run.is_protected() {
             return None;
         }
+        // A run has only one claim, and this one already waits for another place.
         if self.find_live_claim(*id).is_some() {
             return None;
         }
 
+        // There are several attempts only in a gang, for which the first member stands.
         let first = self.attempt(*fences.first()?)?;
         let node = first.node;
         let element = first.slot.element;
@@ -64,7 +71,7 @@ impl State {
         };
         self.stop_attempts(fences, &StopRequest::new(StopCause::Economizing).with_reason(reason), context);
 
-        // The saving applies from here on, so bill what came before.
+        // The cost report credits a merged element with its hourly saving. That applies from here on, so bill what came before.
         self.bill(node);
         let merged = &mut self.runs.get_mut(*id)?.terms.get_or_insert_default().merged;
         match *purpose {
@@ -109,8 +116,8 @@ impl State {
         }
     }
 
-    /// Queues a run for another pool of its workspace. None of its elements may be on a node, unless it is an array that
-    /// moves between its offers.
+    /// Queues a run for another pool of its workspace, or returns `None` if it cannot go there. None of its elements may be on
+    /// a node, unless it is an array that moves between its offers, the VM sizes among which a serverless run chooses.
     pub(super) fn move_run(&mut self, id: RunId, to: PoolId, context: &mut ApplyContext<'_>) -> Option<()> {
         let run = self.runs.get(id).filter(|run| run.ended.is_none() && run.pool != to)?;
         let from = run.pool;
@@ -123,6 +130,8 @@ impl State {
         if (run.elements.counts().placed > 0 && !may_span) || run.cancel_requested {
             return None;
         }
+        // `require` is 0 unless the run needs certain labels or capacity. All VMs of a pool are alike, so they are checked
+        // here. Joined machines are checked at placement.
         let needs_machine = run.terms.as_ref().is_some_and(|extras| extras.require != 0);
         if needs_machine && !self.machines.has_pool(to) && !self.matches_vms(to, id) {
             return None;
@@ -135,6 +144,7 @@ impl State {
         }
 
         let name = pool.settings.name.clone();
+        // Away from home, the run gets the new pool's defaults. `home_terms` are the settings that it gets back on its return.
         let home_terms = if is_at_home { None } else { self.adopt_terms(id, to, context) };
 
         // A predicted run time is valid only in the pool that predicted it.
@@ -161,12 +171,14 @@ impl State {
             self.record_move(id, from, home_terms);
         }
 
+        // Backfill and the queue's order use times that depend on the pool, so compute them anew.
         self.update_backfill_time(id, context);
         if self.puts_short_first(to) {
             self.set_ranking_time(id);
             context.touch(IndexUpdate::Settings(id, self.run(id)?.demand()));
         }
 
+        // The old pool no longer keeps this run's place in its order, and may only have waited for it to be deleted.
         self.unpin_run(from, id);
         context.touch(IndexUpdate::Moved(id, from));
         context.event(What::Moved { run: id, pool: name });

@@ -15,6 +15,8 @@ use crate::time::Millis;
 const SIGKILL: i32 = 9;
 
 impl State {
+    /// Passes an observation to its handler. Observations state facts, so they get no reply, and one about a node or attempt
+    /// that is gone has no effect.
     pub(super) fn apply_observed(&mut self, observation: &Observation, context: &mut ApplyContext<'_>) {
         match observation {
             Observation::ControllerSeen { id, card } => self.on_controller_seen(*id, card, context),
@@ -44,10 +46,13 @@ impl State {
                 self.on_node_refused(*node, *scarce, reason, context);
             }
             Observation::Checkpointed { fence, content } => {
-                self.store_checkpoint(*fence, *content, true, context)
+                let is_save = true;
+                self.store_checkpoint(*fence, *content, is_save, context)
             }
+            // A snapshot is a checkpoint in which the program has saved nothing new.
             Observation::SnapshotStored { fence, content } => {
-                self.store_checkpoint(*fence, *content, false, context)
+                let is_save = false;
+                self.store_checkpoint(*fence, *content, is_save, context)
             }
             Observation::SaveCaptured { fence, age } => self.on_save_captured(*fence, *age, context),
             Observation::NodeFailed { node, reason } => self.on_node_failed(*node, reason, context),
@@ -97,6 +102,7 @@ impl State {
     /// Handles an agent that attaches. A new `incarnation` means that the node has lost whatever ran on it.
     fn on_node_ready(&mut self, id: NodeId, incarnation: u64, context: &mut ApplyContext<'_>) {
         let Some(node) = self.nodes.get(&id) else { return };
+        // After a restore from a backup, a machine counts as absent until its agent attaches.
         self.machines.absent.remove(&id);
 
         match node.phase {
@@ -113,12 +119,14 @@ impl State {
                     node.incarnation = incarnation;
                 }
             }
+            // A joined machine may come back after any silence, unless it was revoked. A VM that is unusable stays so.
             NodePhase::Unusable { .. }
                 if self.is_own_machine(id)
                     && self.machines.node(id).is_some_and(|machine| !machine.is_revoked) =>
             {
                 self.on_machine_returned(id, incarnation, context);
             }
+            // The agent has only reconnected, or the node is beyond use.
             NodePhase::Ready
             | NodePhase::Draining { .. }
             | NodePhase::Unusable { .. }
@@ -263,6 +271,8 @@ impl State {
         let size = node.size;
         let now = self.moment();
 
+        // These steps need the node, so they come before its removal. They update its VM size's eviction statistics, end its
+        // attempts, inform history, and close its bill.
         self.record_lifetime(pool_id, self.now.since(node.requested));
         self.lose_attempts(id, "its node is gone", context);
         self.record_node(id, NodeChange::Gone, context);
@@ -270,6 +280,7 @@ impl State {
         self.withdraw_announced_end(id, pool_id, context);
         debug_assert!(self.fences_on(id).is_empty(), "{id} is removed while it has attempts");
 
+        // Only nodes that are not confined have a record of their isolation, so this removes it.
         self.set_isolation(id, Isolation::Confined, context);
         self.nodes.remove(&id);
         self.machines.remove_node(id);
@@ -277,6 +288,7 @@ impl State {
         self.failing.remove(&id);
         self.gpus.remove(&id);
 
+        // Refund the quota in the stage in which it was charged. Only a node in a pool of unequal machines has its own `size`.
         if let Some(pool) = self.pools.get_mut(&pool_id) {
             pool.nodes -= 1;
             let account = pool.account();
@@ -289,8 +301,11 @@ impl State {
 
         context.touch(IndexUpdate::Node(id));
         context.touch(IndexUpdate::Pool(pool_id));
+        // A pool of machines follows the number and the sizes of its nodes. A pool that is being deleted goes with its last
+        // node.
         self.count_machine_nodes(pool_id, context);
-        self.count_size(pool_id, size, None, context);
+        let added_size = None;
+        self.count_size(pool_id, size, added_size, context);
         self.drop_pool_if_empty(pool_id, context);
     }
 
@@ -335,14 +350,16 @@ impl State {
             failing.evidence = None;
         }
 
-        let before = node.stage();
+        // Quota counts a node in one of three stages: requested, being created, or existing. A node serves if it takes runs
+        // now, or will once it is ready.
+        let old_stage = node.stage();
         let served = node.serves();
         debug_assert_ne!(node.phase, NodePhase::Leaving, "{id} was released, and cannot become {phase:?}");
         node.phase = phase;
         debug_assert!(node.is_up() || node.attempts.is_empty(), "{id} is {:?}, but has attempts", node.phase);
         node.drain_deadline = None;
         node.since = self.now;
-        let after = node.stage();
+        let new_stage = node.stage();
 
         if served && !node.serves() {
             // Other pools can start counting on this node's quota, so they must be replanned.
@@ -350,14 +367,14 @@ impl State {
         }
 
         // Move the node's charge to its new stage.
-        if before != after
+        if old_stage != new_stage
             && let Some(pool) = self.pools.get(&node.pool)
         {
             let account = pool.account();
             let vcpu = u64::from(node.capacity(pool).vcpu);
-            self.quota.refund(&account, before, vcpu, now);
+            self.quota.refund(&account, old_stage, vcpu, now);
             if !mutants::is(Mutant::LoseCharge) {
-                self.quota.charge(&account, after, vcpu, now);
+                self.quota.charge(&account, new_stage, vcpu, now);
             }
         }
 

@@ -26,6 +26,9 @@ pub(super) enum AttemptVerdict {
 /// Each kind of failure has its own limit. A failure of the program uses up one of the run's retries. Failures of the
 /// system and evictions have fixed limits. A preempted or drained element is always queued again, and so is one that an
 /// unhealthy machine has refused, or that a worker has given back. For a stalled element, its stall rule decides.
+///
+/// `stop` is the decision of the stall rule that stopped the attempt, if one did. `is_refused` says that an unhealthy machine
+/// never started it.
 fn verdict(
     run: &Run,
     attempt: &Attempt,
@@ -36,6 +39,7 @@ fn verdict(
 ) -> AttemptVerdict {
     let canceled = (run.cancel_requested || attempt.stopping == Some(StopCause::Canceled))
         && !mutants::is(Mutant::RequeueCanceled);
+    // These count the element's attempts by how they ended. `earlier` has those that count against no limit.
     let Tries { user, system, evicted, preempted, earlier, stalled, yielded } = attempt.tries;
     let tries = attempt.tries;
     let requeue_for_free = || AttemptVerdict::Requeued(Tries { earlier: earlier.saturating_add(1), ..tries });
@@ -59,6 +63,7 @@ fn verdict(
         (_, Some(StopCause::Booked | StopCause::Growing | StopCause::Shrinking | StopCause::Economizing)) => {
             requeue_for_free()
         }
+        // These are free too, but older logs replay without counting them in the attempt's number.
         (_, Some(StopCause::Postponed | StopCause::Drained | StopCause::Capped | StopCause::NodeLeaving)) => {
             let earlier = earlier.saturating_add(u32::from(state.has_reached(migration::PAST_ATTEMPTS)));
             AttemptVerdict::Requeued(Tries { earlier, ..tries })
@@ -71,6 +76,7 @@ fn verdict(
         // Otherwise the way in which the attempt ended decides.
         _ if is_refused => requeue_for_free(),
         (End::GivenBack { .. }, _) => requeue_for_free(),
+        // A stop that nobody requested, or an eviction beyond its limit, is a failure of the system.
         (End::Stopped | End::System { .. }, _) if system + 1 < agreed::SYSTEM_TRIES => {
             AttemptVerdict::Requeued(Tries { system: system + 1, ..tries })
         }
@@ -129,6 +135,7 @@ impl State {
     }
 
     /// Removes an attempt that has ended, accounts for it, and ends or requeues its element.
+    /// `source` says whether an agent has reported the end, or the attempt was lost.
     fn finish_attempt(
         &mut self,
         fence: Fence,
@@ -136,10 +143,11 @@ impl State {
         source: EndSource<'_>,
         context: &mut ApplyContext<'_>,
     ) {
-        // These steps need the attempt, so they come before its removal.
-        let unsaved = self.bill_attempt(fence);
+        // These steps need the attempt, so they come before its removal. They yield the cost of its work since its last
+        // checkpoint, the stall rule's decision to stop it, and the nodes that its failure casts doubt on.
+        let unsaved_cost = self.bill_attempt(fence);
         let stop = self.stall_stop(fence).cloned();
-        let suspects = match source {
+        let suspect_nodes = match source {
             EndSource::Reported(report) => self.record_outcome(report).unwrap_or_default(),
             EndSource::Lost(_) => Vec::new(),
         };
@@ -150,19 +158,22 @@ impl State {
         let is_interrupted =
             matches!(end, End::Stopped | End::System { .. } | End::GivenBack { .. } | End::Stalled { .. })
                 && attempt.stopping != Some(StopCause::Canceled);
-        if is_interrupted && let Some(unsaved) = unsaved {
-            self.lose_work(&attempt, unsaved);
+        if is_interrupted && let Some(unsaved_cost) = unsaved_cost {
+            self.lose_work(&attempt, unsaved_cost);
         }
         if *end == End::Succeeded {
             self.record_run_time(&attempt);
         }
         self.count_service(&attempt, end, context);
+        // A saving from moving to another VM ends with the attempt. An owner whose run exceeded its expected time gets a
+        // penalty.
         self.end_merge_saving(&attempt);
         self.record_overrun(&attempt, context);
 
         // Decide what becomes of the element. The rules of its run and of its gang can overrule the first verdict.
         let slot = attempt.slot;
         let Some(run) = self.runs.get(slot.run) else { return };
+        // A start that an unhealthy machine refused has not executed, so even a run that may start only once is queued again.
         let is_refused =
             matches!(source, EndSource::Reported(report) if self.is_refused_start(attempt.node, report));
         let verdict = verdict(run, &attempt, end, stop.as_ref(), is_refused, self);
@@ -178,9 +189,10 @@ impl State {
 
         // Review what the end shows about the gang and the nodes.
         self.review_gang_stall(slot.run, context);
-        for node in suspects {
+        for node in suspect_nodes {
             self.review_failure_rate(node, context);
         }
+        // A lost attempt, or one that never started, says nothing about failures on its node.
         let is_evidence = matches!(source, EndSource::Reported(_)) && !is_refused;
         self.update_quarantines(&attempt, is_evidence.then_some(end), context);
 
@@ -188,6 +200,7 @@ impl State {
         self.close_if_over(slot.run, context);
     }
 
+    /// Ends the element of `attempt` for good, and tells history how: with the agent's report, or without one if it was lost.
     fn end_element(
         &mut self,
         attempt: &Attempt,
@@ -196,6 +209,7 @@ impl State {
         context: &mut ApplyContext<'_>,
     ) {
         let slot = attempt.slot;
+        // Older logs replay without either: numbering restarted after a retry, and a completed member lost its checkpoint.
         let keeps_numbering = self.has_reached(migration::PAST_ATTEMPTS);
         let keeps_gang_saves = self.has_reached(migration::LASTING_CHECKPOINTS);
         let Some(run) = self.runs.get_mut(slot.run) else { return };
@@ -229,6 +243,7 @@ impl State {
         });
     }
 
+    /// Queues the element of the ended `attempt` again, with the attempt counts `tries`, and tells history why.
     fn requeue_element(
         &mut self,
         attempt: &Attempt,
@@ -240,6 +255,7 @@ impl State {
         let slot = attempt.slot;
         let Some(run) = self.runs.get_mut(slot.run) else { return };
         run.elements.requeue(slot.element, tries);
+        // The run's wait starts anew. A mutant is a deliberate bug that only tests switch on.
         if !mutants::is(Mutant::KeepWaiting) {
             run.waits_since = self.now;
         }
@@ -253,8 +269,10 @@ impl State {
         };
         context.event(What::Requeued { slot, fence, reason, report });
 
+        // If this was the last member of a gang to stop, the gang may start again, and an elastic one does so from its minimum.
         self.end_gang_restart(slot.run);
         self.restore_min_size(slot.run, context);
+        // An attempt may have been stopped so that its run can move to another pool, which can happen now.
         if attempt.stopping == Some(StopCause::Postponed) {
             self.move_postponed(slot.run, context);
         }
@@ -281,6 +299,7 @@ impl State {
             "the node of attempt {fence} does not list it"
         );
 
+        // Add the attempt to the monthly totals, which older logs replay without, and take it out of the current usage.
         if self.has_reached(migration::USERS) && !mutants::is(Mutant::LoseUse) {
             self.count_usage(&attempt);
         }
@@ -292,9 +311,11 @@ impl State {
                 node.gpus = return_gpus(node.gpus, &attempt);
             }
             node.attempts.remove(&fence);
+            // `until` is the attempt's expected end, by which the index lists it for backfill.
             if attempt.until != Millis::NEVER {
                 context.touch(IndexUpdate::End { pool: node.pool, fence, before: attempt.until });
             }
+            // The node's idle time counts from the end of its last attempt.
             if node.is_ready() || node.is_cordoned() {
                 node.since = self.now;
             }
@@ -304,6 +325,7 @@ impl State {
             }
         }
 
+        // Children that run on a loan from this attempt take the freed resources before any other run can.
         self.pass_to_borrowers(fence, &attempt);
         Some(attempt)
     }
@@ -352,6 +374,7 @@ impl State {
         let workspace = run.workspace;
         debug_assert_eq!(self.trees.open_children(id), 0, "{id} ends before its children");
 
+        // The run no longer waits for others, or counts as open. The runs that wait for it are settled after this command.
         self.drop_dependencies(id);
         if let Some(workspace) = self.workspaces.get_mut(&workspace) {
             workspace.open -= 1;
@@ -359,6 +382,7 @@ impl State {
 
         context.changes.closed.push(id);
         self.runs.set_ended(id, Some(self.now));
+        // Older logs replay without the time of the pool's last end.
         let records_end = self.has_reached(migration::LAST_ENDS);
         if let Some(pool) = self.pools.get_mut(&pool) {
             pool.open_runs -= 1;
@@ -369,6 +393,7 @@ impl State {
 
         self.notify_run_ended(id, ending, &context.changes.events);
         context.event(What::RunEnded { run: id, ending });
+        // A pool that is being deleted, and the run's parent, may have waited only for this run.
         self.drop_pool_if_empty(pool, context);
         self.on_child_ended(id, context);
     }

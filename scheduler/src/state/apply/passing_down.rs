@@ -65,6 +65,7 @@ impl State {
 
         let mut pools = BTreeSet::new();
         for child in self.descendants(id) {
+            // A completed run never runs again, while a failed one may be retried.
             let Some(run) = self.runs.get_mut(child).filter(|run| run.ending() != Some(Ending::Completed))
             else {
                 continue;
@@ -87,6 +88,7 @@ impl State {
             }
         }
 
+        // Priority and team decide a run's place in the queue, so rebuild the affected queues.
         for pool in pools {
             context.touch(IndexUpdate::Order(pool));
         }
@@ -94,6 +96,7 @@ impl State {
 
     /// Retries a run, and all its descendants that failed or were cancelled. Runs that have completed are left
     /// unchanged.
+    /// `id` is the run that `which` names, and `which` may select one element. The reply counts the retried elements.
     pub(super) fn retry_tree(
         &mut self,
         id: RunId,
@@ -110,15 +113,17 @@ impl State {
             return bad("its children are still stopping; retry it when it has ended".to_owned());
         }
 
-        // Check all descendants first, so that a refusal changes nothing.
+        // Check all descendants first, so that a refusal changes nothing. A retry of one element leaves them alone, but a
+        // pipeline or sweep is always retried as a whole.
         let is_whole = which.element.is_none() || self.has_steps(id);
         let descendants = if is_whole { self.not_completed_below(id) } else { Vec::new() };
         let failed = descendants.iter().filter_map(|run| self.runs.get(*run)).filter(|run| has_failures(run));
         for run in failed.clone() {
             self.check_pool_remains(run)?;
         }
-        let has_failed = failed.count() > 0;
+        let has_failed_descendants = failed.count() > 0;
 
+        // The owner must still have the right to the team, pool and class of each run that enters a queue.
         self.check_retry_access(id)?;
         for child in &descendants {
             if self.runs.get(*child).is_some_and(|run| run.has_pool() && has_failures(run)) {
@@ -126,8 +131,9 @@ impl State {
             }
         }
 
+        // The run itself may have nothing to retry. It is then reopened only for its descendants.
         let mut elements = match self.retry_member(id, which.element, context) {
-            Err(Refusal::NothingToRetry(_)) if has_failed => 0,
+            Err(Refusal::NothingToRetry(_)) if has_failed_descendants => 0,
             Ok(elements) => elements,
             Err(refusal) => return Err(refusal),
         };
@@ -140,15 +146,19 @@ impl State {
                 continue;
             }
             let has_ended = self.runs.get(child).is_some_and(|run| run.ended.is_some());
+            // A sweep limits how many trials run at once. So a trial is only marked, and the sweep's driver is prompted to
+            // resume it.
             if has_ended && self.trees.trial(child).is_some() && !mutants::is(Mutant::RetryAllTrials) {
                 self.trees.set_verdict(child, Some(TrialVerdict::Again));
                 self.trees.revise(self.trees.parent(child), self.applied);
                 elements += 1;
             } else {
-                elements += self.retry_member(child, None, context).unwrap_or(0);
+                let all_elements = None;
+                elements += self.retry_member(child, all_elements, context).unwrap_or(0);
             }
         }
 
+        // End the run again if nothing was queued after all.
         self.close_if_over(id, context);
         Ok(Outcome::Touched { elements })
     }

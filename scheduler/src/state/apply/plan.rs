@@ -42,6 +42,7 @@ impl State {
             PlanCommand::GiveWay { node, pool } => {
                 self.start_fair_share_drain(*node, *pool, context).is_some()
             }
+            // One command ends either a fair-share drain or an expired quarantine.
             PlanCommand::Stay { node } => self
                 .end_fair_share_drain(*node, context)
                 .or_else(|| self.end_expired_quarantine(*node, context))
@@ -133,6 +134,7 @@ impl State {
 
     /// Returns the free capacity of a node after one more element of the run `id` is placed at `place`, or `None` if
     /// the element does not fit. `before` overrides the node's free capacity, to account for other members of a gang.
+    /// The result has the node's free resources, and the free share of each of its GPUs.
     pub(super) fn capacity_after(
         &self,
         id: RunId,
@@ -142,30 +144,34 @@ impl State {
         let run = self.runs.get(id)?;
         let node = self.nodes.get(&place.node)?;
 
-        // The run must be allowed on the node. A serverless run that is no gang may use the pools of all its offers.
+        // The run must be allowed on the node. A serverless run that is no gang may use the pools of all its offers, the VM
+        // sizes among which it chooses.
         if node.pool != run.pool && (run.gang().is_some() || !self.is_offered_to(id, self.pool(node.pool)?)) {
             return None;
         }
+        // `require` is 0 unless the run needs certain labels or capacity.
         if run.terms.as_ref().is_some_and(|extras| extras.require != 0) && !self.fulfils(place.node, id) {
             return None;
         }
+        // A node that cannot isolate users from each other does not admit every owner.
         if !self.admits_user(place.node, id) {
             return None;
         }
 
-        // The node and the chosen GPUs must be in service.
+        // The node and the chosen GPUs must be in service. A mutant is a deliberate bug that only tests switch on.
         if !node.is_ready() && !mutants::is(Mutant::StartAnywhere) {
             return None;
         }
         if self.is_in_maintenance(place.node, self.wall) && !mutants::is(Mutant::IgnoreMaintenance) {
             return None;
         }
+        // GPUs can be told apart only on a node that has records of them.
         if self.gpus.contains(&place.node) && !place.devices.is_subset(self.find_usable_gpus(place.node, id))
         {
             return None;
         }
 
-        // The resources must be free, and an exclusive GPU must be wholly so.
+        // The resources must be free, and so must all of an exclusive GPU, which holds only one run at a time.
         let (free, gpus) = before.unwrap_or((node.free, node.gpus));
         let exclusive = place.devices.intersection(self.find_exclusive_gpus(place.node));
         if exclusive.iter().any(|device| gpus.free().get(device) != Some(&Gpus::WHOLE)) {
@@ -208,10 +214,13 @@ impl State {
         resources: Resources,
         context: &mut ApplyContext<'_>,
     ) -> Option<Fence> {
+        // A VM's cost is split among its attempts, so bill it before they change. The owner needs a Unix id to be confined
+        // under.
         self.bill(place.node);
         self.give_unix_id_for(slot.run);
         let run = self.runs.get(slot.run)?;
         let pool = run.pool;
+        // Backfill plans with `until`, which may be a prediction. The end that the job states is kept too if it differs.
         let until = self.now.after(run.planned_time());
         let stated_end = self.now.after(run.expected_time());
         let stated_until = if stated_end == until { None } else { Some(stated_end) };
@@ -230,16 +239,19 @@ impl State {
             context.touch(IndexUpdate::Workspace(run.workspace));
         }
 
+        // Remember that the node now has the run's data and environment, as a hint for later placements.
         for key in self.settings.of(slot.run).into_iter().flat_map(|settings| &settings.locality) {
             self.locality.add(*key, place.node);
         }
 
         let node = self.nodes.get_mut(&place.node)?;
-        let host = node.pool;
+        let host_pool = node.pool;
         node.attempts.insert(fence);
+        // `clears` is the expected end of the node's last attempt.
         node.clears = node.clears.max(until);
 
-        // The run's wait ends here, including the one that a yield has caused.
+        // The run's wait ends here. If it had yielded its place to another run, add the wait to the total that yields have cost
+        // it.
         let run = self.runs.get_mut(slot.run)?;
         run.waits_since = self.now;
         if let Some(service) = run.terms.as_mut().map(|extras| &mut extras.service)
@@ -269,11 +281,13 @@ impl State {
 
         self.add_use(&attempt);
         self.attempts.insert(fence, attempt);
+        // The run has started, so it no longer needs its claim, or its pinned place in the pool's order.
         self.redeem_claim(slot.run, node);
         self.unpin_run(pool, slot.run);
 
+        // The index lists attempts by their expected end. A new attempt had none before.
         if until != Millis::NEVER {
-            context.touch(IndexUpdate::End { pool: host, fence, before: Millis::NEVER });
+            context.touch(IndexUpdate::End { pool: host_pool, fence, before: Millis::NEVER });
         }
         context.touch(IndexUpdate::Run(slot.run));
         context.touch(IndexUpdate::Node(node));
@@ -286,6 +300,8 @@ impl State {
         self.build_assignment(fence, &|run| self.rendezvous(run))
     }
 
+    /// Builds what an agent needs to start the attempt `fence`, or returns `None` if that attempt is gone. `find_rendezvous`
+    /// supplies the addresses of a gang's members, so that a caller can compute them once for all.
     pub(super) fn build_assignment(
         &self,
         fence: Fence,
@@ -293,6 +309,7 @@ impl State {
     ) -> Option<Assignment> {
         let attempt = self.attempts.get(&fence)?;
         let run = self.runs.get(attempt.slot.run)?;
+        // On a joined machine, an attempt stops when the lease expires, unless its job may survive a loss of contact.
         let is_on_machine = self.machines.node(attempt.node).is_some();
         let survives = self.settings.of(attempt.slot.run).is_some_and(|settings| settings.survives_silence);
 
@@ -315,6 +332,8 @@ impl State {
             unix_user: self.users.unix_user(self.owner(attempt.slot.run)).map(Into::into),
             settings: self.build_attempt_settings(attempt.slot.run),
             gpu_policy: self.build_gpu_policy(self.find_host_pool(attempt, run), attempt.granted_devices()),
+            // A node that cannot isolate users has only one user's runs at a time. Elsewhere, `tenant` is the identity under
+            // which the attempt is confined.
             is_alone: self.isolation(attempt.node) == Isolation::OneUser,
             tenant: self.find_tenant(self.owner(attempt.slot.run)),
         })
@@ -324,6 +343,7 @@ impl State {
     fn request_nodes(&mut self, pool_id: PoolId, count: u32, context: &mut ApplyContext<'_>) -> Option<()> {
         let pool = self.pools.get(&pool_id)?;
         let max = pool.settings.max_instances;
+        // The pool must be in use, and stay within its size and its spending limits. Its back-off after a failure must be over.
         let is_allowed = !pool.deleting
             && self.drained_pools.get(&pool_id).is_none()
             && pool.nodes.checked_add(count).is_some_and(|nodes| nodes <= max)
@@ -337,11 +357,13 @@ impl State {
         let capacity = *pool.capacity();
         let vcpu = u64::from(capacity.vcpu);
         let now = self.moment();
+        // Quota must have room for all the nodes. Mutants are deliberate bugs that only tests switch on.
         let skips_check = mutants::is(Mutant::SkipQuotaCheck) || mutants::is(Mutant::IgnoreQuota);
         if !skips_check && self.quota.room(&account, vcpu, now) < count.into() {
             return None;
         }
 
+        // Charge and record each node. `rent` notes the price of a rented VM, and `provision` has the provider create it.
         for _ in 0..count {
             self.quota.grant(&account, vcpu, now);
             self.pools.get_mut(&pool_id)?.nodes += 1;
@@ -360,13 +382,16 @@ impl State {
     /// notice first. Returns `false` if the command no longer fits.
     fn release_node(&mut self, id: NodeId, reason: ReleaseReason, context: &mut ApplyContext<'_>) -> bool {
         if reason == ReleaseReason::Capped {
-            // The limit may have been raised since this was planned.
+            // The pool's monthly spending limit must still be reached, with no time left. It may have been raised since this
+            // was planned.
             if self.nodes.get(&id).and_then(|node| self.cap_lasts(node.pool, self.wall)) != Some(Millis(0)) {
                 return false;
             }
+            // In older logs, that limit also puts the runs on hold.
             if !self.has_reached(migration::FIRM_LIMITS) {
                 self.hold_runs_on(id, context);
             }
+            // The first command only gives the attempts their notice. They are abandoned if the planner repeats it.
             if self.request_stop_all(id, StopCause::Capped, context) {
                 return true;
             }
@@ -374,12 +399,13 @@ impl State {
         }
 
         if reason == ReleaseReason::Stopped {
-            // The first command asks the attempts to stop. They are abandoned only if the planner repeats the command.
+            // Here too, the first command only gives notice. Older logs replay without one.
             if self.has_reached(migration::DRAIN_WITH_NOTICE)
                 && self.request_stop_all(id, StopCause::NodeLeaving, context)
             {
                 return true;
             }
+            // A joined machine stays a member, so only its runs are stopped.
             if self.is_own_machine(id) {
                 return self.stop_runs_of_machine(id, context);
             }
@@ -403,6 +429,7 @@ impl State {
             return false;
         }
 
+        // The node was kept for a gang that never got all its nodes. Record the wasted cost, and delay the gang's next try.
         if let ReleaseReason::Incomplete { run } = reason {
             let idle = self.now.since(node.since);
             let pool = self.pools.get(&node.pool);

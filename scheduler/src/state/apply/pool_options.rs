@@ -177,7 +177,8 @@ impl State {
         }
     }
 
-    /// Does the work of [`State::impose_run_rules`] for a job whose partition is settled.
+    /// Gives a job whose partition is settled the defaults of the pool `id`, and describes the first rule that it breaks.
+    /// Returns `None` if it breaks none. The job's class, partition and team select which of the pool's rules apply.
     fn impose_selected_rules(&self, id: PoolId, submit: &mut Submit) -> Option<String> {
         let pool = self.pool(id)?;
         let refuse = |reason: String| Some(format!("pool {} {reason}", pool.settings.name));
@@ -207,6 +208,7 @@ impl State {
             return Some(reason);
         }
 
+        // Fill in the defaults and check the limits, from which operators are exempt. A long grace period is cut, not refused.
         let rules = self.find_selected_rules(id, selector);
         if let Some(reason) = apply_rules(&rules, pool.capacity(), submit, is_exempt) {
             return Some(format!("{} {reason}", describe_place(pool, self.select_job_rules(id, submit))));
@@ -214,6 +216,7 @@ impl State {
         if !is_exempt && let Some(bound) = self.find_grace_bound(pool, &rules) {
             submit.grace = submit.grace.min(bound);
         }
+        // Last, a job without GPUs must fit beside the CPUs and memory that are kept for the GPUs.
         refuse(self.describe_stranding(id, pool, submit.need)?)
     }
 
@@ -313,8 +316,8 @@ impl State {
         Ok(())
     }
 
-    /// Refuses a change that would take a run, or one of its open descendants, beyond the limits of its pool or of its
-    /// home pool.
+    /// Refuses `changes` by `user` that would take a run, or one of its open descendants, beyond the limits of its pool or of
+    /// its home pool, the one that it was submitted to. Operators are exempt.
     pub(super) fn check_changed_limits(
         &self,
         id: RunId,
@@ -328,6 +331,7 @@ impl State {
             match change {
                 RunSetting::Team(new) => team = Some(new.as_deref().unwrap_or_default()),
                 RunSetting::Priority(priority) => values.priority = Some(*priority),
+                // A time limit of 0 means none.
                 RunSetting::TimeLimit(time) => {
                     values.time = Some(if time.0 == 0 { Millis::NEVER } else { *time })
                 }
@@ -339,20 +343,24 @@ impl State {
         let open = descendants.filter(|child| self.run(*child).is_some_and(|run| run.ended.is_none()));
         for id in [id].into_iter().chain(open) {
             let Some(run) = self.run(id) else { continue };
-            let mut own = self.select_run_rules(id);
-            own.team = team.unwrap_or(own.team);
+            // The run's class, partition and team, with the new team if there is one, select the rules that apply to it.
+            let mut own_selector = self.select_run_rules(id);
+            own_selector.team = team.unwrap_or(own_selector.team);
             if team.is_some() && !self.is_exempt(user, self.workspace_name(run.workspace)) {
-                self.check_changed_team(id, own, values)?;
+                self.check_changed_team(id, own_selector, values)?;
             }
+            // If the run's partition has been removed, no limit would bound the change.
             if values != RunValues::default() && !self.is_exempt(user, self.workspace_name(run.workspace)) {
                 self.check_partition_exists(id)?;
             }
 
-            // A guest keeps the change when it returns, and its return is never checked.
+            // A run that has moved keeps the change when it returns home, and its return is never checked. So check the home's
+            // limits now, for the class that the run has there. Older logs replay without this.
             let home = if self.has_reached(migration::HELD_LIMITS) { self.home_pool(id) } else { None };
-            let home_class = self.find_home_terms(id).map_or(own.class, |terms| terms.class.as_deref());
-            let at_home = home.map(|home| (home, RuleSelector { class: home_class, ..own }));
-            for (pool_id, selector) in [(run.pool, own)].into_iter().chain(at_home) {
+            let home_class =
+                self.find_home_terms(id).map_or(own_selector.class, |terms| terms.class.as_deref());
+            let at_home = home.map(|home| (home, RuleSelector { class: home_class, ..own_selector }));
+            for (pool_id, selector) in [(run.pool, own_selector)].into_iter().chain(at_home) {
                 let Some(pool) = self.pool(pool_id) else { continue };
                 let limits = self.find_selected_rules(pool_id, selector).limits;
                 if let Some(reason) = limits.describe_violation(values)

@@ -27,6 +27,7 @@ const FAILED_BOOTS: u32 = 3;
 const LONGEST_PAUSE: Millis = Millis::seconds(3600);
 
 impl State {
+    /// Applies a command about a provider account, or about the pools and VMs that are rented from it.
     pub(super) fn apply_rental(
         &mut self,
         command: &RentalCommand,
@@ -36,11 +37,13 @@ impl State {
             RentalCommand::SetAccount { account, terms, cluster, key } => {
                 check_name("provider", account)?;
                 check_name("id of the cluster", cluster)?;
+                // `key` is the encrypted key of all secrets. It is stored if there is none yet, and must match otherwise.
                 self.secrets.set_key(key)?;
                 self.set_account(account, terms, cluster, context);
             }
             RentalCommand::SetProblem { account, problem } => {
                 if let Some(account) = self.rentals.accounts.get_mut(account) {
+                    // A problem that continues keeps the time at which it began, even if its text changes.
                     let since = account.problem.as_ref().map_or(self.wall, |(since, _)| *since);
                     account.problem =
                         problem.as_ref().map(|text| (since, text.chars().take(agreed::REASON).collect()));
@@ -59,6 +62,7 @@ impl State {
                 self.renew_image(*pool, withdrawn, image, context)
             }
             RentalCommand::Forget { node } => {
+                // Give up on a released VM whose deletion the cloud has not confirmed.
                 let is_released = self.nodes.get(node).is_some_and(|node| node.phase == NodePhase::Leaving);
                 if !is_released || self.rentals.vm(*node).is_none() {
                     return Err(Refusal::UnknownNode(*node));
@@ -130,6 +134,7 @@ impl State {
     }
 
     /// Sets each quota of the account `name` to the cloud's limit, unless an operator has set a lower one.
+    /// A refresh touches only the `limits` that have changed since the last import.
     fn import_quota(
         &mut self,
         name: &str,
@@ -139,29 +144,32 @@ impl State {
     ) -> Result<(), Refusal> {
         self.resolve_account(name)?;
         let mut account = self.rentals.account(name).cloned().unwrap_or_default();
-        let before = std::mem::replace(&mut account.imported, Arc::new(limits.to_vec()));
+        let last_import = std::mem::replace(&mut account.imported, Arc::new(limits.to_vec()));
 
         // Check all quotas before setting the first.
         let mut wanted = Vec::new();
-        let changed = limits.iter().filter(|limit| !is_refresh || !before.contains(limit));
+        let changed = limits.iter().filter(|limit| !is_refresh || !last_import.contains(limit));
         for CloudLimit { family, tier, vcpu } in changed {
             let key = QuotaKey::new(name.to_owned(), *tier).with_family(family.clone());
             let known = self.quota.allowance(&key);
 
-            // If the present quota is the last imported one, the operator's own is the one that this has replaced.
-            let last = before.iter().find(|last| last.family == *family && last.tier == *tier);
+            // Find the quota that the operator has set. If the present one is the last imported one, that is the quota which
+            // the import replaced. `most()` is the most vCPUs that a quota allows.
+            let last = last_import.iter().find(|last| last.family == *family && last.tier == *tier);
             let is_imported = known.is_some_and(|known| known.most() == last.map(|last| last.vcpu));
             let replaced = account.replaced.remove(&key);
-            let own = if is_imported { replaced } else { known };
+            let of_operator = if is_imported { replaced } else { known };
 
             // The lower limit applies. An overridden one of the operator's is kept, in case the cloud raises its own.
             let of_cloud =
                 Allowance { budget: known.and_then(|known| known.budget), ..Allowance::limited(*vcpu) };
-            let allowance = own.filter(|own| own.most().is_some_and(|max| max < *vcpu)).unwrap_or(of_cloud);
-            if let Some(own) = own
-                && own.most() >= Some(*vcpu)
+            let allowance = of_operator
+                .filter(|of_operator| of_operator.most().is_some_and(|max| max < *vcpu))
+                .unwrap_or(of_cloud);
+            if let Some(of_operator) = of_operator
+                && of_operator.most() >= Some(*vcpu)
             {
-                account.replaced.insert(key.clone(), own);
+                account.replaced.insert(key.clone(), of_operator);
             }
 
             quota::check(&key, Some(&allowance))?;
@@ -175,6 +183,7 @@ impl State {
         Ok(())
     }
 
+    /// Creates or changes a pool whose VMs are rented from a provider account. Prices are in millionths of a dollar an hour.
     fn apply_rented_pool(
         &mut self,
         settings: &PoolSettings,
@@ -188,7 +197,8 @@ impl State {
             return bad("it exists with another provider; choose another name".into());
         }
 
-        // The spending limits of the pool and of its account must be enforceable, and allow one VM.
+        // The spending limits of the pool and of its account must allow one VM. They cannot be enforced at an unknown price,
+        // which is stored as 0. The pool's region is the name of its account.
         let size = &settings.size.name;
         let price = settings.size.hourly_price_micros;
         let limits = [terms.limits, self.resolve_account(&settings.region)?.limits];
@@ -211,7 +221,8 @@ impl State {
         self.apply_pool(settings, context)?;
         let Some(id) = find(self) else { return Ok(()) };
 
-        // Users apply a pool again after fixing a problem, so forget its failures.
+        // Users apply a pool again after fixing a problem, so forget its failures. A new pool takes over this month's spending
+        // of a deleted one of its name, so that it does not escape the limit.
         let known = match self.rentals.pool(id) {
             Some(known) => known.clone(),
             None => RentedPool { meter: self.previous_meter(settings), ..RentedPool::default() },
@@ -219,6 +230,8 @@ impl State {
         let pool = RentedPool { terms: terms.clone(), image_failure: None, failed_boots: 0, ..known };
         self.rentals.pools.insert(id, pool);
 
+        // Running low-priority VMs follow the new price. The dedicated price, from which savings are computed, holds for one
+        // size and tier only.
         self.reprice_vms(id, context);
         if !has_same_vms {
             self.set_dedicated_price(id, None);

@@ -60,12 +60,14 @@ impl State {
         if let ClientCommand::ChangeUser(change) = &request.command {
             return self.check_user_change(user, change);
         }
+        // A contributor may choose their own default team.
         if let ClientCommand::ChangeTeam(change) = &request.command
             && is_own_default(change, user)
         {
             let workspace = Some(change.workspace.as_str());
             return self.check_role(user, Right { role: AccessRole::Contributor, workspace, own_run: None });
         }
+        // Everyone may change their own notifications.
         if let ClientCommand::Webhook(command) = &request.command
             && command.find_subscriber() == Some(user)
         {
@@ -74,6 +76,7 @@ impl State {
         if let ClientCommand::Act(Act::EnterRun { workspace, run, .. }) = &request.command {
             return self.may_enter(user, workspace, run);
         }
+        // A contributor may change their own personal booking, also with a restricted token.
         if let ClientCommand::Booking(command) = &request.command
             && self.is_own_booking_change(principal::user_of(user), command)
         {
@@ -93,7 +96,8 @@ impl State {
             }
         }
 
-        // Shared secrets and assets may have an owner.
+        // Shared secrets and assets may have an owner, and then only that owner or an operator may change them. Older logs
+        // replay without owners.
         if !self.has_reached(migration::OWNERS) {
             return Ok(());
         }
@@ -198,8 +202,10 @@ impl State {
         self.users.unix_user(owner).is_some() || self.users.unmapped.get(owner).is_some_and(has_attempt_up_to)
     }
 
-    /// Refuses a change to another user's account, unless the requester owns all workspaces that it affects.
+    /// Refuses `change` unless `user` may make it. Users may manage their own tokens and sessions. Other changes need an owner
+    /// of the workspaces that they affect, or of the cluster.
     fn check_user_change(&self, user: &str, change: &UserChange) -> Result<(), Refusal> {
+        // The scope `None` is the whole cluster.
         let owns = |scope: Option<&str>| self.users.check_owns(user, scope);
 
         match change {
@@ -216,6 +222,7 @@ impl State {
                 Ok(())
             }
             UserChange::SetRole { workspace, .. } => owns(workspace.as_deref()),
+            // Users may replace their own token, but not with one that lasts longer, or they could avoid their expiry for ever.
             UserChange::SetToken { name, token, lifetime }
                 if name == user && !self.extends_expiry(name, token, *lifetime) =>
             {
@@ -224,11 +231,13 @@ impl State {
             UserChange::AddToken { name, .. } | UserChange::RevokeToken { name, .. } if name == user => {
                 Ok(())
             }
+            // `user_of` drops the restriction of a token, so these work with a restricted token too.
             UserChange::SignOut { name, .. } | UserChange::UseLink { name, .. }
                 if name == principal::user_of(user) =>
             {
                 Ok(())
             }
+            // Anything else about a user's access is for the owners of that user's home workspaces.
             UserChange::SetToken { name, .. }
             | UserChange::RevokeToken { name, .. }
             | UserChange::SignOut { name, .. }
@@ -254,6 +263,7 @@ impl State {
     /// Returns the right that `command` requires, or `None` if the command carries its own credential, such as a join
     /// token.
     fn required_right<'a>(&'a self, command: &'a ClientCommand) -> Option<Right<'a>> {
+        // A right without a workspace is for the whole cluster. `run` needs an operator, or a contributor who owns that run.
         let within = |role, workspace: &'a str| Right { role, workspace: Some(workspace), own_run: None };
         let contributor = |workspace: &'a str| within(AccessRole::Contributor, workspace);
         let cluster = |role| Right { role, workspace: None, own_run: None };

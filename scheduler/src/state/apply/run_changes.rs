@@ -62,6 +62,7 @@ impl State {
         settings: &[RunSetting],
         context: &mut ApplyContext<'_>,
     ) -> CommandReply {
+        // A run that has ended without completing may still get settings that prepare its retry.
         let prepares_retry = settings.iter().any(is_for_retry);
         let may_change = |run: &&mut Run| {
             run.ended.is_none() || (prepares_retry && run.elements.ending() != Some(Ending::Completed))
@@ -86,17 +87,20 @@ impl State {
                 RunSetting::ExpectedTime(new) => extras.expected_time = *new,
                 RunSetting::MaxConcurrent(new) => extras.max_concurrent = *new,
                 RunSetting::TimeLimit(new) => time_limit = Some(*new),
+                // The caller applies a repair, and `change_kept_files` below applies the other two.
                 RunSetting::Repair(_) | RunSetting::KeepBytes(_) | RunSetting::Scratch(_) => {}
                 RunSetting::Resume { element, from } => extras.resume_from(*element, *from),
             }
         }
         check_change(run, &extras)?;
 
+        // The index finds the run by its demand, so give it the demand from before the change.
         context.touch(IndexUpdate::Settings(id, run.demand()));
         if priority != run.priority {
             run.priority = priority;
             run.band = Band::of(priority);
         }
+        // Most runs have no extras, and store none.
         run.terms = if extras == RunExtras::default() { None } else { Some(Box::new(extras)) };
 
         // Agents enforce the time limit, so those with running attempts must learn of it.
@@ -109,20 +113,25 @@ impl State {
             }
         }
 
-        // Update everything that depends on the changed settings.
+        // The run's expected end moves with its expected time, or with its time limit if backfill plans with that.
         let has_new_time =
             run.expected_time() != previous_time || (time_limit.is_some() && run.backfill_time().is_some());
+        // A run that has moved may have its team only from its home pool. Naming that team makes it the run's own. Later
+        // retries need to know whether the owner could have chosen the new team.
         let names_team = settings.iter().any(|setting| matches!(setting, RunSetting::Team(Some(_))));
         let was_inherited = names_team && self.confirm_team(id);
         if was_inherited || self.run(id).is_some_and(|run| run.team() != previous_team) {
             self.record_team_change(id);
         }
 
+        // Carry the change over to the agents that may resume the run, the files that are kept, the settings that it gets back
+        // in its home pool, and the partitions that it may switch to.
         self.require_agents_to_resume(id, settings);
         self.change_kept_files(id, settings);
         self.change_home_terms(id, settings);
         self.bind_to_partition(id, settings);
         self.update_backfill_time(id, context);
+        // In older logs, running attempts keep their expected ends.
         if has_new_time && self.has_reached(migration::UPDATED_ENDS) {
             self.update_expected_ends(id, context);
         }
@@ -179,6 +188,7 @@ impl State {
         if self.runs.get(id).is_some_and(|run| run.ended.is_none()) {
             return Err(Refusal::NotEnded(name.to_owned()));
         }
+        // A tree of runs is deleted only from its root.
         if let Some(root) = self.trees.ancestors(id).last().and_then(|root| self.runs.get(root)) {
             let reason = format!("it is part of run {}; delete that run, with all its children", root.name);
             return Err(Refusal::BadRun { run: name.to_owned(), reason });

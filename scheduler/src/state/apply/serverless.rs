@@ -31,6 +31,7 @@ pub(super) struct ChosenPool {
 impl State {
     /// Stores the offers that can hold a run, and returns them with the pool of the cheapest. The planner moves the run
     /// if another is better by the time that a VM is rented.
+    /// An offer is a VM size in one tier of one region. `serverless` lists the sizes of the job's account and tier.
     pub(super) fn choose_offers(
         &mut self,
         workspace: WorkspaceId,
@@ -40,10 +41,12 @@ impl State {
     ) -> Result<ChosenPool, Refusal> {
         let tier = serverless.tier;
         let others = &submit.settings.other_accounts;
+        // Each account can have a list for each of the two tiers.
         check_limit("the number of accounts and tiers", others.len() as u64, 2 * agreed::FALLBACKS as u64)?;
         let mut lists = Vec::from_iter([serverless].into_iter().chain(others));
 
-        // Only a cloud has a price for each tier, so other nodes offer the same sizes in both.
+        // A low-priority run may have to move to dedicated VMs. Only a cloud has a price for each tier, so for other providers
+        // the dedicated list is derived, with the same sizes.
         let derived = serverless.clone().with_tier(Tier::Dedicated);
         let lacks_dedicated = lists.iter().all(|list| list.tier == Tier::LowPriority);
         if lacks_dedicated && may_need_dedicated(submit) && self.rentals.account(&serverless.region).is_none()
@@ -51,7 +54,8 @@ impl State {
             lists.push(&derived);
         }
 
-        // Collect the sizes that can hold the run.
+        // Collect the sizes that can hold the run. `team` is set only if the run's team has a quota of VMs, and so pools of its
+        // own.
         let team = submit.scheduling.team.as_deref().and_then(|team| self.find_renting_team(workspace, team));
         let mut sizes = Vec::new();
         for list in lists {
@@ -77,6 +81,7 @@ impl State {
         sizes[..=best].rotate_right(1);
         debug_assert_eq!(sizes[0].0.tier, tier, "the first offer is of the requested tier");
 
+        // Only the first offer gets a pool now. The others get theirs when a VM is wanted.
         let mut offers = Vec::new();
         for (list, size) in sizes {
             let offer = self.store_offer(list, size);
@@ -140,6 +145,8 @@ impl State {
 
     /// Returns the pool of an offer, which is created if there is none. A pool that a client has made under the offer's
     /// name is adopted if it has the same VMs.
+    /// An offer is a VM size in one tier of one region. `team` is set if the pool is for a team with its own quota of VMs.
+    /// Returns `None` if the offer or the workspace is unknown.
     pub(super) fn open_offer(
         &mut self,
         workspace: WorkspaceId,
@@ -150,6 +157,7 @@ impl State {
         if let Some((pool, _)) = self.find_offer_pool(workspace, id, team) {
             return Some(pool);
         }
+        // Machine versions before offers create no such pool.
         if !self.has_reached(migration::OFFERS) {
             return None;
         }

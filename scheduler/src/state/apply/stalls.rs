@@ -50,14 +50,18 @@ impl State {
 
             // A parent is expected to be idle while its children are working.
             let is_excused = self.trees.open_children(attempt.slot.run) > 0;
+            // Returns the time at which a reported stall of this kind began. Agents report for how long the attempt has been
+            // quiet.
             let since = |kind: StallKind| {
                 let report = reports.iter().find(|report| report.fence == fence && report.kind == kind)?;
                 Some(self.now.since(report.quiet).max(attempt.placed))
             };
+            // `NoProgress` means that progress has ceased, and `Silent` that a member of a gang has never shown any.
             let last_progress = since(StallKind::NoProgress);
             let no_progress = if is_excused { None } else { last_progress.or(since(StallKind::Silent)) };
             let reported = Standstill { no_progress, idle_gpus: since(StallKind::IdleGpus) };
 
+            // An attempt that has never stalled needs no record.
             if reported != Standstill::default() || self.stalls.contains(&fence) {
                 let mut stalls = self.stalls.remove(&fence).unwrap_or_default();
                 stalls.reported = reported;
@@ -93,7 +97,8 @@ impl State {
         Standstill { no_progress, idle_gpus: latest(|reported| reported.idle_gpus) }
     }
 
-    /// Starts or ends the stall of an attempt and its gang, according to the reports.
+    /// Starts or ends the stall of an attempt and its gang, according to the reports. A stall is confirmed once all members
+    /// report it, as a lack of progress or as idle GPUs. Returns `None` if nothing changes.
     fn confirm_stalls(&mut self, fence: Fence, context: &mut ApplyContext<'_>) -> Option<()> {
         let run = self.attempt(fence).filter(|attempt| attempt.stopping.is_none())?.slot.run;
         let before = self.stalls.get(&fence)?.confirmed;
@@ -124,11 +129,15 @@ impl State {
             let was_stalled = stalls.confirmed.no_progress.is_some();
             let is_stalled = confirmed.no_progress.is_some();
             if was_stalled && !is_stalled {
+                // The stall is over. Keep its length, in total and since the last checkpoint, for the account of the attempt's
+                // time.
                 let lengths = stalls.lengths(saved, self.now);
                 stalls.past = lengths.total;
                 stalls.past_since_save = lengths.since_save;
                 stalls.resumed = self.now;
             } else if !was_stalled && is_stalled {
+                // A stall begins. Tell the agent, which has a short time to capture stack traces before a rule may stop the
+                // run.
                 stalls.noticed = self.now;
                 context.send(node, ToWorker::Stalled { fence: member });
             }

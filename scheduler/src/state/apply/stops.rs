@@ -83,7 +83,7 @@ impl State {
         all.into_iter().collect()
     }
 
-    /// Sends one attempt its notice, and returns whether that has changed its cause.
+    /// Requests the attempt `fence` to stop, and returns whether that has set or changed the cause for which it stops.
     fn give_notice(&mut self, fence: Fence, request: &StopRequest, context: &mut ApplyContext<'_>) -> bool {
         let Some(attempt) = self.attempts.get_mut(&fence) else { return false };
         let cause = request.cause;
@@ -105,10 +105,13 @@ impl State {
             return is_new;
         }
         let Some(run) = self.run(slot.run) else { return is_new };
+        // History records for which run the attempt gives way. When an elastic run shrinks, the members within its minimum size
+        // only restart, so they do not count as preempted.
         let keeps_place = cause == StopCause::Shrinking && slot.element < run.submitted_count();
         if !keeps_place && let Some(by) = request.by {
             context.event(What::Preempted { slot, fence, by });
         }
+        // Older logs replay without the reason, and without noting the nodes that this entry has notified.
         if self.has_reached(migration::REARRANGEMENTS) {
             context.changes.notified_nodes.insert(node);
             if let Some(reason) = request.reason.clone() {
@@ -116,6 +119,7 @@ impl State {
             }
         }
 
+        // The planner can count on the resources once the grace period is over.
         let end = self.now.after(run.grace);
         self.expect_end(fence, end, context);
         true

@@ -33,9 +33,11 @@ pub(super) enum SubmittedAs {
 }
 
 impl State {
+    /// Settles the team and the workspace of a job, and submits it as a run.
     pub(super) fn submit(&mut self, submit: &Submit, context: &mut ApplyContext<'_>) -> CommandReply {
         check_name(BrokenRule::RunName.text(), &submit.name)?;
         check_name("workspace", &submit.workspace)?;
+        // In a cluster that maps users to Unix users, a person without one would run as root.
         if let Some(owner) = &submit.settings.owner {
             self.users.check_mapped(owner, &submit.name)?;
         }
@@ -63,19 +65,21 @@ impl State {
         if let Some(workspace) = self.workspace(&submit.workspace) {
             return self.submit_to(workspace, submit, SubmittedAs::Run, context);
         }
+        // The workspace does not exist, so it has no pool. Only a pipeline or sweep, which needs none, and a serverless job,
+        // which creates its own, can go on.
         if !submit.settings.tree.has_steps
             && (submit.pool.is_some() || submit.scheduling.serverless.is_none())
         {
             return Err(Refusal::NoPool);
         }
 
-        // A workspace is created with its first pool, even if that pool is created implicitly for a run.
-        let before = self.next_workspace;
+        // A workspace is created with its first pool, even if that pool is created implicitly for a run. A refusal undoes this.
+        let unused_workspace_id = self.next_workspace;
         let workspace = self.ensure_workspace(&submit.workspace);
         let result = self.submit_to(workspace, submit, SubmittedAs::Run, context);
         if result.is_err() {
             self.workspaces.remove(&workspace);
-            self.next_workspace = before;
+            self.next_workspace = unused_workspace_id;
         }
         result
     }
@@ -94,14 +98,18 @@ impl State {
             return answer_repetition(run, known, submit);
         }
 
+        // A pipeline or sweep is never placed on a node, nor is a step that already has its result.
         let has_pool = !submit.settings.tree.has_steps && kind != SubmittedAs::EndedStep;
+        // This is a hash of what the job requires of a machine, or 0 if any will do.
         let require = submit.settings.requirement_hash();
         check_job(submit, has_pool, require)?;
+        // Steps were accepted with their parent, so the limit on open runs does not refuse them.
         if kind == SubmittedAs::Run {
             self.check_open_runs(workspace)?;
         }
 
-        // The run must be able to start some day.
+        // The run must be able to start some day: what it waits for must still be possible, and its pool must have labels if it
+        // requires some.
         let after = self.resolve_prerequisites(workspace, &submit.scheduling.after)?;
         if let Some(unmet) = self.first_unmet(&after).and_then(|run| self.runs.get(run)) {
             return Err(Refusal::PrerequisiteNotMet {
@@ -119,8 +127,8 @@ impl State {
             if has_pool { self.choose_pool(workspace, submit, context)? } else { ChosenPool::default() };
         let pool_id = choice.pool;
         self.check_build_tools(pool_id, submit)?;
-        let ruled = self.admit_to_pool(pool_id, submit, kind)?;
-        let submit = ruled.as_ref().unwrap_or(submit);
+        let with_defaults = self.admit_to_pool(pool_id, submit, kind)?;
+        let submit = with_defaults.as_ref().unwrap_or(submit);
 
         // A partition has added its machines to the requirements.
         let require =
@@ -129,9 +137,11 @@ impl State {
 
         // Store the run, and enter it in everything that counts or lists runs.
         let run = self.runs.add(new_run(submit, workspace, pool_id, extras, self.now, context));
+        // `stated` says which settings the job chose itself, as opposed to defaults.
         let stated = self.keep_stated(pool_id, submit.settings.stated);
         self.settings.add(run, &select_stored(&submit.settings, choice, stated));
         self.add_run_subscriber(run);
+        // The revision of a pipeline or sweep lets `apply` ignore decisions that its driver made on an outdated view.
         if submit.settings.tree.has_steps {
             self.trees.revisions.insert(run, self.applied);
         }
@@ -145,7 +155,8 @@ impl State {
         let pool = self.pools.get(&pool_id).map(|pool| pool.settings.name.clone()).unwrap_or_default();
         context.event(What::Submitted { run, pool, submit: Box::new(submit.clone()) });
         if submit.settings.starts_held {
-            self.hold(&submit.workspace, &submit.name, true, context)?;
+            let is_held = true;
+            self.hold(&submit.workspace, &submit.name, is_held, context)?;
         }
         Ok(Outcome::Submitted { run, known: false })
     }
@@ -170,6 +181,7 @@ impl State {
     }
 
     /// Returns the pool that a job names or defaults to, or creates pools for a serverless job.
+    /// A serverless job names no pool, and lists the VM sizes that it may use instead.
     fn choose_pool(
         &mut self,
         workspace: WorkspaceId,
@@ -190,6 +202,7 @@ impl State {
             (None, Some(serverless)) if self.has_reached(migration::OFFERS) => {
                 self.choose_offers(workspace, submit, serverless, context)
             }
+            // Older logs replay with a few pools that are each other's fallbacks.
             (None, Some(serverless)) => self.ensure_serverless_pools(
                 workspace,
                 submit,
@@ -215,12 +228,15 @@ impl State {
             check_name("class", class)?;
         }
 
-        // The quotas of a job with partitions are known only once one of them has admitted it.
+        // The limits on queued runs of a job with partitions are known only once one of them has admitted it. Steps were
+        // accepted with their parent, so those limits do not refuse them.
         let has_partitions = self.has_partitions(id);
         if kind == SubmittedAs::Run && !has_partitions {
             self.check_queue_limit(id, submit)?;
         }
 
+        // A run that is never placed has no pool. A class or partition must be checked even in a pool without rules, which
+        // refuses it.
         let Some(pool) = self.pool(id) else { return Ok(None) };
         if !self.has_run_rules(id) && submit.settings.class.is_none() && submit.settings.partitions.is_none()
         {
@@ -499,6 +515,7 @@ fn check_amounts(submit: &Submit) -> Result<(), Refusal> {
 }
 
 /// Refuses limits and times with which a run could never start.
+/// `run` is its name, `count` its number of elements, and `extras` its rarely used settings.
 pub(super) fn check_extras(run: &str, count: u32, extras: &RunExtras) -> Result<(), Refusal> {
     let bad = |reason: &str| Err(Refusal::BadRun { run: run.to_owned(), reason: reason.into() });
     if let Some(elastic) = &extras.elastic {
@@ -508,6 +525,7 @@ pub(super) fn check_extras(run: &str, count: u32, extras: &RunExtras) -> Result<
         check_range(run, elastic.min, &elastic.settings)?;
     }
 
+    // All members of a gang run at once, and an elastic gang may grow to its maximum.
     let members = extras.elastic.as_ref().map_or(count, |elastic| elastic.settings.max);
     if extras.gang.is_some() && extras.max_concurrent.is_some_and(|max| max < members) {
         return bad(BrokenRule::GangAboveConcurrency.text());

@@ -20,6 +20,7 @@ use tidegate_types::names::check_name;
 impl State {
     /// Submits a run, as a child if it names a parent.
     pub(super) fn submit_job(&mut self, submit: &Submit, context: &mut ApplyContext<'_>) -> CommandReply {
+        // A mutant is a deliberate bug that only tests switch on.
         if mutants::is(Mutant::InheritSettings)
             && submit.settings == JobSettings::default()
             && let Some(settings) = self.settings.newest().cloned()
@@ -30,7 +31,7 @@ impl State {
         let Some(name) = &submit.settings.tree.parent else { return self.submit(submit, context) };
         let parent = self.resolve_run(&submit.workspace, name)?;
         match self.find_run(&submit.workspace, &submit.name) {
-            // A parent whose command is retried submits the same children again.
+            // A parent whose command is retried submits the same children again. `submit` answers with the existing run.
             Some((run, _)) if self.trees.parent(run) == Some(parent) => {
                 return self.submit(submit, context);
             }
@@ -57,7 +58,8 @@ impl State {
             return bad(format!("it would wait for its parent {name}, which waits for it; change `after`"));
         }
 
-        self.add_child(parent, submit, None, SubmittedAs::Run, context)
+        let no_step = None;
+        self.add_child(parent, submit, no_step, SubmittedAs::Run, context)
     }
 
     /// Returns `true` if a prerequisite of `job` cannot end before `parent` does.
@@ -79,6 +81,7 @@ impl State {
     }
 
     /// Submits `job` as a child of `parent`, from which it inherits the settings that it does not state.
+    /// `step` is set if the child is a step of a pipeline or sweep.
     fn add_child(
         &mut self,
         parent: RunId,
@@ -97,7 +100,8 @@ impl State {
             return Err(Refusal::NameConflict { name: submit.name, run });
         }
 
-        // A partition's priority holds only there, and the child may go to another one.
+        // The child inherits the priority, unless the parent has it from its partition. That one holds only there, and the
+        // child may go to another partition.
         if !submit.settings.tree.has_own_priority && !self.has_priority_of_partition(parent) {
             submit.priority = parent_run.priority;
         }
@@ -108,8 +112,9 @@ impl State {
             *team = Some(parent_run.team().to_owned());
         }
 
-        // The parent's team is checked only if the owner chose it. A step that has its result skips that check: it enters no
-        // queue, and may be the very step that reports the refusal of that team.
+        // The owner must still have the right to the child's team. The parent's team is checked only if the owner chose it, and
+        // not an operator. A step that already has its result skips that check: it enters no queue, and may be the very step
+        // that reports the refusal of that team.
         let mut checked_team = team.as_deref();
         if checked_team == Some(parent_run.team()) {
             checked_team = if kind == SubmittedAs::EndedStep { None } else { self.find_chosen_team(parent) };
@@ -136,12 +141,15 @@ impl State {
         let outcome = self.submit_to(parent_run.workspace, &submit, kind, context)?;
         if let Outcome::Submitted { run, .. } = outcome {
             self.trees.link(run, parent, step);
+            // A new child makes pending decisions of the parent's driver outdated.
             self.trees.revise(Some(parent), self.applied);
         }
         Ok(outcome)
     }
 
     /// Applies a decision of the driver of a pipeline or a sweep.
+    /// The driver is the reconciler that chooses the steps of the run `parent`. The parent's revision is the last log entry
+    /// that may have changed that choice, and `revise` advances it.
     pub(super) fn steer(&mut self, command: &TreeCommand, context: &mut ApplyContext<'_>) -> CommandReply {
         let (TreeCommand::Step { parent, .. }
         | TreeCommand::Cancel { parent, .. }
@@ -164,12 +172,14 @@ impl State {
             TreeCommand::Cancel { positions, .. } => {
                 for position in positions {
                     if let Some(step) = self.trees.step_at(parent, *position) {
-                        self.cancel_elements(step, None, context);
+                        let all_elements = None;
+                        self.cancel_elements(step, all_elements, context);
                     }
                 }
                 self.trees.revise(Some(parent), self.applied);
             }
             TreeCommand::End { result, .. } => {
+                // The parent has no attempt, but history identifies every result by a fencing number.
                 let fence = result_fence(context)?;
                 self.conclude(parent, fence, result, context);
             }

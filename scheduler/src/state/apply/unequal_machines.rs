@@ -31,6 +31,7 @@ pub(super) fn stated_size(pool: &str) -> Refusal {
 
 impl State {
     /// Updates the pool's sizes and capacity when a node is removed, added or resized.
+    /// `removed` is the node's old size and `added` its new one. Does nothing in a pool whose nodes are all alike.
     pub(super) fn count_size(
         &mut self,
         id: PoolId,
@@ -48,6 +49,7 @@ impl State {
         }
         sizes.retain(|_, count| *count > 0);
 
+        // The pool's capacity is the most of each resource that any node has, or a placeholder while it has no node.
         let max = sizes.keys().fold(NO_MACHINE, |max, size| max.max_of_each(size));
         let before = std::mem::replace(&mut pool.settings.size.capacity, max);
         if before == max {
@@ -62,6 +64,7 @@ impl State {
             }
         }
 
+        // The usage of each person is such a fraction too. History gets the new capacity.
         let settings = pool.settings.clone();
         self.recount_personal_use(id);
         self.record_pool(&settings, context);
@@ -98,8 +101,10 @@ impl State {
             return Err(Refusal::BadPool { pool: pool.settings.name.clone(), reason });
         }
 
+        // Charge quota for the new size in place of the old one.
         self.quota.refund(&pool.account(), node.stage(), before.vcpu.into(), now);
         self.quota.charge(&pool.account(), node.stage(), size.vcpu.into(), now);
+        // The node is empty, so it has what a new node of this size would have free.
         let Node { pool, free, gpus, .. } = Node::requested(node.pool, size, self.now);
         node.size = Some(size);
         node.free = free;

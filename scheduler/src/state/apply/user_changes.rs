@@ -14,8 +14,9 @@ use crate::state::users::Users;
 use std::collections::BTreeSet;
 
 impl State {
-    /// Applies `change` to a user. If the user's Unix user is removed, records which attempts still execute as that
-    /// Unix user.
+    /// Applies `change` to the table of users, and then its consequences for the rest of the state.
+    ///
+    /// `has_reached` guards those that a later machine version added, because older logs must replay without them.
     pub(super) fn change_user(
         &mut self,
         change: &UserChange,
@@ -24,10 +25,12 @@ impl State {
         let name = change.name();
         let before = self.users.clone();
         self.users.change(change, self.wall)?;
+        // Unused tokens lapse, so start to count the idle days of any token that the change has created.
         if self.has_reached(migration::ENDING_RIGHTS) {
             self.users.count_new_from(change, self.wall);
         }
 
+        // Running attempts keep the Unix user with which they started, so record which ones still have it.
         let loses_unix_user = before.unix_user(name).is_some() && self.users.unix_user(name).is_none();
         if loses_unix_user && self.has_reached(migration::FORMER_UNIX_USERS) {
             self.note_unmapped(name);
@@ -41,6 +44,9 @@ impl State {
             self.set_up_user(name, &before, context);
         }
 
+        // A user is managed by the owners of that user's home workspaces, which a change of roles can alter. Such an owner may
+        // replace the user's token. That locks the user out, so it revokes the user's named tokens too, and the roles that the
+        // new token must not give to that owner.
         if self.has_reached(migration::HOME_WORKSPACES) {
             self.update_home(change, &before, context.user().unwrap_or(SERVER_USER))?;
             if matches!(change, UserChange::SetToken { .. }) {
@@ -84,13 +90,16 @@ impl State {
 
     /// Frees a name for a new user by moving everything that a deleted user of that name owned to a unique name. Owners can
     /// therefore be compared by name. Every table that stores an owner must be updated here.
+    /// `unix_user` is the Unix user that the deleted user had, under which that user's runs continue.
     fn rename_previous_owner(&mut self, name: &str, unix_user: Option<&str>, context: &mut ApplyContext<'_>) {
+        // The index of this log entry makes the name unique.
         let previous = format!("{name}{REMOVED_USER_MARKER}{}", self.applied);
         let mut owners = self.settings.iter().filter_map(|(_, settings)| settings.owner.as_deref());
         let has_runs = owners.any(|owner| principal::user_of(owner) == name);
         drop(owners);
 
-        // The reader role is skipped, because a reader cannot own anything.
+        // What a restricted token creates is owned under the user's name plus the token's highest role, so rename each such
+        // form. The reader role is skipped, because a reader cannot own anything.
         for ceiling in [AccessRole::Contributor, AccessRole::Operator, AccessRole::Owner] {
             let from = principal::restricted(name, ceiling);
             let to = principal::restricted(&previous, ceiling);
@@ -102,6 +111,7 @@ impl State {
 
         self.usage.rename_owner(name, &previous);
         self.gpu_usage.rename_owner(name, &previous);
+        // Fair shares and run quotas count runs by their owner's name.
         if has_runs {
             self.recount_accounts(context);
         }

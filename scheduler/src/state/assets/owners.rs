@@ -67,14 +67,17 @@ impl Assets {
     ) -> Result<(), Refusal> {
         let asset = self.find(key);
 
-        // As in earlier releases, all contributors may change an asset without an owner, except in a registry.
+        // As in earlier releases, all contributors may change an asset without an owner. In a registry they may not, so it gets
+        // a placeholder owner that matches no user.
         let owner = self.owner(key).or(key.kind.is_registry.then_some("another user"));
+        // The owner may change anything, and anyone may repeat a change that does nothing.
         if owner.is_some_and(|owner| principal::covers(user, owner))
             || asset.is_some_and(|asset| asset.already_has(change))
         {
             return Ok(());
         }
 
+        // Refuses the change if the asset or version `name` belongs to someone else. The name is unchecked, so it is cut.
         let check = |name: &str, holder: Option<&str>| match holder {
             Some(holder) if !principal::covers(user, holder) => Err(Refusal::NotTheOwner {
                 what: Box::new(OwnedThing::Asset { kind: key.kind, name: format!("{name:.600}") }),
@@ -92,6 +95,7 @@ impl Assets {
         if is_open_to_all(key.kind, change) {
             return Ok(());
         }
+        // A change without a version concerns the whole asset, and so needs its owner as well as the authors of the versions.
         if change.version().is_none() {
             check(&key.name, owner)?;
         }

@@ -220,6 +220,8 @@ fn own_failures<'a>(
 
 /// Scans a node's outcomes `here`, the latest first, until it has found at least `fewest` failures of unrelated runs
 /// that together are less likely than `limit`. Returns `None` if there are no such failures.
+/// `elsewhere` has the outcomes on the pool's other nodes, and only failures of these `kinds` count. Probabilities are in fixed
+/// point, with `CERTAIN` as 1.
 fn unlikely_failures<'a>(
     here: &[&'a AttemptOutcome],
     elsewhere: &[&'a AttemptOutcome],
@@ -231,7 +233,8 @@ fn unlikely_failures<'a>(
     let mut unproven_owners = Vec::new();
     let mut successes = 0;
 
-    // The product of the incidents' probabilities, times the number of ways to mix them with the successes.
+    // The product of the incidents' probabilities, times the number of ways to mix them with the successes. That number is a
+    // binomial coefficient, which grows by one factor with each success and each incident.
     let mut chance = CERTAIN;
 
     for (position, outcome) in here.iter().copied().enumerate() {
@@ -242,6 +245,7 @@ fn unlikely_failures<'a>(
             continue;
         }
 
+        // Runs with the same root, such as the trials of a sweep, are related, and count once.
         if !kinds.contains(&outcome.kind) || incidents.iter().any(|incident| incident.root == outcome.root) {
             continue;
         }
@@ -255,7 +259,8 @@ fn unlikely_failures<'a>(
             unproven_owners.push(outcome.owner);
         }
 
-        // Give the node the benefit of the doubt, by taking the highest of the three rates.
+        // Give the node the benefit of the doubt, by taking the highest of the three rates. A gang's size is similar if it is
+        // more than half of this one's.
         let known = || elsewhere.iter().chain(&incidents).copied();
         let of_all = FailureRate::of(known(), kinds);
         let of_owner = FailureRate::of(known().filter(|other| other.owner == outcome.owner), kinds);

@@ -77,11 +77,13 @@ impl State {
     /// Gives the budgets that a change in `scope` has restored their earlier spending, and keeps that of the budgets
     /// that it has removed. `before` is the ledger without the change.
     pub(in crate::state) fn carry_run_budgets(&mut self, before: &RunQuotas, scope: &QuotaScope) {
+        // In older logs, a removed budget forgets its spending.
         if !self.has_reached(migration::REVERSIBLE_POLICIES) {
             return;
         }
 
-        // Restore the spending of the budgets that are back, and drop what has expired.
+        // Restore the spending of the budgets that are back with the same kind of period. Drop those whose period is over, and
+        // keep the rest.
         let now = self.moment();
         let removed = Arc::make_mut(&mut self.removed_budgets.of_runs);
         for (key, budget) in std::mem::take(removed) {
@@ -95,7 +97,8 @@ impl State {
             }
         }
 
-        // Keep the spending of the budgets that the change has removed, except those of deleted users.
+        // Keep the spending of the budgets that the change has removed or given another period. Skip deleted users, since a new
+        // user of the same name must not inherit it. The server's user is never in the table of users.
         for account in before.list_accounts_in(scope, now) {
             if let QuotaHolder::User(user) = &account.key.holder
                 && user != SERVER_USER

@@ -236,6 +236,9 @@ impl QuotaTree {
 
     /// Returns the number of further vCPUs that the account `scope` may have. The result is negative if the usage
     /// exceeds the quota.
+    ///
+    /// All amounts are vCPUs. An account's `subtree` is its quota, `local` is the part of it that it never lends, and `charged`
+    /// is the usage that counts against it.
     pub(super) fn available(&self, scope: &Scope, now: Now) -> i64 {
         // Walk down from the region. At each level, `available` is what the parent can still provide.
         let mut available = 0;
@@ -243,6 +246,7 @@ impl QuotaTree {
             let Some(branch) = self.branches.get(&scope) else {
                 continue;
             };
+            // An account whose budget is used up blocks everything below it.
             if is_used_up(branch, now) {
                 return 0;
             }
@@ -253,6 +257,7 @@ impl QuotaTree {
 
             let unused_local = (branch.local - branch.charged).max(0);
             let unused_local = if mutants::is(Mutant::LendLocal) { 0 } else { unused_local };
+            // From its parent, the account can take back the quota that it has lent, and borrow up to its limit on top.
             let unused_lendable = branch.subtree - branch.local - (branch.charged - branch.local).max(0);
             let from_parent = match branch.borrowing_limit() {
                 Some(limit) => available.min(unused_lendable + limit),
@@ -263,6 +268,7 @@ impl QuotaTree {
             available = if unused_local > 0 { unused_local + from_parent.max(0) } else { from_parent };
         }
 
+        // The region's limit also counts the usage that is never charged to it.
         match self.region_headroom() {
             Some(headroom) => available.min(headroom),
             None => available,
@@ -300,6 +306,9 @@ impl QuotaTree {
     }
 
     /// Returns every account that blocks a grant of `vcpu` vCPUs to `scope`, with the reason, from the region down.
+    ///
+    /// An account's `subtree` is its quota in vCPUs, `local` is the part of it that it never lends, and `charged` is the usage
+    /// that counts against it.
     pub(super) fn obstacles(&self, scope: &Scope, vcpu: u64, now: Now) -> Vec<(Scope, GrantObstacle)> {
         let empty = Branch::default();
         let mut obstacles = Vec::new();
@@ -322,6 +331,7 @@ impl QuotaTree {
                     && total + signed(vcpu) > limit
                 {
                     obstacles.push((scope.clone(), GrantObstacle::Limit { limit, used: total }));
+                // The region is within its limit, but the rest of its quota belongs to accounts that do not lend it.
                 } else if exceeds(branch.subtree) {
                     obstacles.push((scope.clone(), GrantObstacle::Lent { all: branch.subtree, used }));
                 }
@@ -331,6 +341,7 @@ impl QuotaTree {
                 obstacles.push((scope.clone(), GrantObstacle::Limit { limit, used }));
             }
 
+            // What the account covers from the quota that it never lends does not reach its parent.
             let unused_local = (branch.local - branch.charged).max(0);
             wanted = (wanted - unused_local).max(0);
         }
@@ -339,19 +350,23 @@ impl QuotaTree {
         obstacles
     }
 
-    /// Returns the fair-share position of `scope` after a grant of `vcpu` vCPUs: whether the workspace and the team
-    /// would borrow, and how much relative to their weight, now and recently. If `lately` is `None`, only current usage
-    /// counts.
-    pub(super) fn compute_standing(&self, scope: &Scope, vcpu: u64, lately: Option<Now>) -> Standing {
+    /// Returns the fair-share position of `scope` after a grant of `vcpu` vCPUs, for its workspace among all workspaces, and
+    /// for its team within the workspace. Each says whether the account would borrow, and how much relative to its weight.
+    ///
+    /// Recent borrowing counts too, averaged up to the time `history_at`. If that is `None`, only current usage counts.
+    pub(super) fn compute_standing(&self, scope: &Scope, vcpu: u64, history_at: Option<Now>) -> Standing {
         let empty = Branch::default();
         let find_branch = |scope: &Scope| self.branches.get(scope).unwrap_or(&empty);
         let root = find_branch(&Scope::Region);
 
-        // Ranks an account among the children of `parent`, once `added` more vCPUs are charged to it.
+        // Ranks an account among the children of `parent`, once `added` more vCPUs are charged to it. It borrows the vCPUs that
+        // it is `charged` beyond `subtree`, the quota of itself and its descendants.
         let rank = |branch: &Branch, added: i64, parent: &Branch| {
             let borrowed = (branch.charged + added - branch.subtree).max(0) as u128;
-            let borrowed_lately = lately.map_or(0, |now| branch.history.average_milli(now.time).into());
+            let borrowed_lately = history_at.map_or(0, |now| branch.history.average_milli(now.time).into());
             let weight = branch.allowance.map_or(1, |allowance| allowance.weight);
+            // The ratio is the borrowed share of the parent's quota, divided by the weight. The average is in thousandths of a
+            // vCPU, so the current amount is scaled to match.
             let over = borrowed * 1000 + borrowed_lately;
             (borrowed > 0, Ratio { over, under: parent.subtree.max(1) as u128 * u128::from(weight) })
         };
@@ -361,7 +376,8 @@ impl QuotaTree {
             let workspace = find_branch(&workspace);
             let own = rank(team, signed(vcpu), workspace);
 
-            // Only what exceeds the team's unused local quota reaches its workspace.
+            // The team first uses its `local` quota, which it never lends. Only the vCPUs beyond that are charged to its
+            // workspace.
             let passed_up = (signed(vcpu) - (team.local - team.charged).max(0)).max(0);
             return Standing { workspace: rank(workspace, passed_up, root), own };
         }
@@ -369,7 +385,8 @@ impl QuotaTree {
         let branch = find_branch(scope);
         let workspace = rank(branch, signed(vcpu), root);
 
-        // Usage without a team competes with the teams' usage, and all of it counts as borrowed.
+        // Usage without a team competes with the teams' usage. It has no account of its own, and so no quota, history or
+        // weight: all of it counts as borrowed, at the default weight of 1.
         let over = u128::from(self.without_team(scope, branch) + vcpu) * 1000;
         let own = (true, Ratio { over, under: branch.subtree.max(1) as u128 });
         Standing { workspace, own }
@@ -385,6 +402,7 @@ impl QuotaTree {
 
     /// Recomputes all derived sums from the allowances and the usage of each account.
     pub(super) fn rebuild(&mut self, now: Now) {
+        // Note whether any workspace or team has a guarantee.
         let owns = |(scope, branch): (&Scope, &Branch)| {
             *scope != Scope::Region && branch.allowance.is_some_and(|allowance| allowance.nominal > 0)
         };
@@ -397,7 +415,7 @@ impl QuotaTree {
             let children = sums.remove(&scope).unwrap_or_default();
             let Some(branch) = self.branches.get_mut(&scope) else { continue };
 
-            // An account owns at least what its children own together.
+            // An account owns at least what its children own together. A region without a stated amount is unlimited.
             let allowance = branch.allowance.filter(|allowance| !allowance.is_without_amount());
             let nominal = match allowance {
                 Some(allowance) => signed(allowance.nominal),
@@ -405,13 +423,18 @@ impl QuotaTree {
                 None => 0,
             };
             let whole = nominal.max(children.nominal);
+            // `subtree` is the quota that the account can give out: what no child owns, and what the children lend. `local` is
+            // the part of it beyond the account's lending limit.
             branch.subtree = whole - children.nominal + children.lendable;
             let lending = branch.allowance.and_then(|allowance| allowance.lending_limit);
             branch.local = lending.map_or(0, |limit| (branch.subtree - signed(limit)).max(0));
 
+            // Against that quota counts the account's own usage, and what the children use beyond their `local` quota.
             let used = signed(branch.usage.total());
             branch.charged = used - children.used + children.passed_up;
-            record_use(branch, 0, now);
+            // Budgets and the history of borrowing continue at the new rates.
+            let newly_granted = 0;
+            record_use(branch, newly_granted, now);
 
             if let Some(parent) = scope.parent() {
                 let siblings = sums.entry(parent).or_default();

@@ -95,9 +95,12 @@ impl OccupiedDevices {
         self.remainder = (self.remainder + find_remainder(after)).saturating_sub(find_remainder(before));
     }
 
-    /// Returns what `holdings` ask of this account, which may occupy `free` more thousandths of devices. Elements without
-    /// a place ask for the least that any place would.
+    /// Returns the quota that `holdings` need of this account, and how much the account could hold in fractions of their size.
+    /// Each holding is the same fraction of a GPU. Those without a place ask for the least that any place would.
+    ///
+    /// Amounts are thousandths of a GPU. `free` is the quota that the account has left for further devices.
     fn measure_request(&self, holdings: &[Holding<'_>], free: u64) -> DeviceRequest {
+        // Whole GPUs are not counted here.
         let Some(first) = holdings.first().filter(|first| is_fraction(&first.resources)) else {
             return DeviceRequest { needed: 0, available: free };
         };
@@ -113,17 +116,20 @@ impl OccupiedDevices {
             }
         }
 
-        // A placed fraction needs quota only if it is the account's first on its device.
+        // A device counts in full once the account has anything on it. So a placed fraction needs quota only if it is the
+        // account's first on its device.
         let mut needed = 0;
         for (device, amount) in added {
             let before = self.sums.get(&device).copied().unwrap_or(0);
             needed += (before + amount).next_multiple_of(DEVICE) - before.next_multiple_of(DEVICE);
         }
+        // If all are placed, they either fit, and this sets no bound, or they do not.
         if unplaced == 0 {
             return DeviceRequest { needed, available: if needed <= free { u64::MAX } else { 0 } };
         }
 
-        // The others first fill what the account's own fractions leave, and are then packed on new devices.
+        // The others first fill what the account's own fractions leave, and are then packed on new devices. `beside_own` and
+        // `count` are numbers of fractions: those that fit on occupied devices, and those that fit in all.
         let mut beside_own = 0;
         if !first.needs_empty_devices {
             beside_own = self.sums.values().map(|sum| find_remainder(*sum) / part).sum();
@@ -193,8 +199,11 @@ impl RunQuotas {
         self.find_limited_devices().is_some() && self.meters.iter().enumerate().any(can_bind)
     }
 
-    /// Narrows a `bound` of the meter at the position `at` to the devices that `subject` occupies, and would occupy with
-    /// `holdings`. Also returns the thousandths of the devices that `holdings` would add.
+    /// Narrows a `bound` of a run quota, so that a fraction of a GPU counts as the whole device that it occupies. Also returns
+    /// the thousandths of the devices that `holdings` would newly occupy.
+    ///
+    /// `at` is the position of the quota's meter, `subject` has the team and the user that pay, and `holdings` is what they ask
+    /// for.
     pub(super) fn bound_devices(
         &self,
         at: usize,
@@ -203,6 +212,7 @@ impl RunQuotas {
         bound: UseBound,
     ) -> (UseBound, u64) {
         let meter = &self.meters[at];
+        // The bound stays as it is if this ledger adds fractions up, or if the quota is not about GPUs.
         let Some(devices) = self.find_limited_devices() else { return (bound, 0) };
         if !meter.scope().unit.is_gpus() {
             return (bound, 0);
@@ -218,11 +228,14 @@ impl RunQuotas {
         let account = devices.find(at, bound.level, name);
         let used = bound.used + account.remainder;
         let request = match bound.cause {
+            // A budget charges only the fractions themselves.
             QuotaCause::Budget { .. } => return (bound, 0),
+            // An account that is over its limit gets nothing, not even on the devices that it occupies.
             QuotaCause::Limit(limit) if used > limit => {
                 DeviceRequest { available: 0, ..account.measure_request(&fractions, 0) }
             }
             QuotaCause::Limit(limit) => account.measure_request(&fractions, limit - used),
+            // This bound comes from the guarantees that other teams do not lend.
             QuotaCause::Kept(_) => {
                 // The team may take from what nobody withholds or from its own guarantee, whichever gives it more.
                 let find_team = |team: &str| devices.find(at, AccountLevel::Team, team);

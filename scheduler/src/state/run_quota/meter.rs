@@ -198,13 +198,18 @@ impl Meter {
     }
 
     /// Calls `visit` with each bound on how much `subject` may add to its usage.
+    /// `subject` has the team and the user of a run. The bounds are the limits and used-up budgets of everyone, of that team
+    /// and of that user, and what other teams own and do not lend.
     pub(super) fn visit_bounds(&self, subject: &QuotaSubject<'_>, now: Now, visit: &mut dyn FnMut(UseBound)) {
+        // Runs of an excepted class or partition are counted, but never held back.
         if self.is_excepted(subject) {
             return;
         }
 
+        // Allowances are in whole units, and usage in finer steps, such as thousandths of a GPU.
         let scale = self.scope.unit.scale();
         let unused = MeterAccount::default();
+        // The third entry is the allowance that an account inherits. Only users have one: the allowance for each user.
         let accounts = [
             (AccountLevel::Everyone, &self.everyone, None),
             (AccountLevel::Team, self.teams.get(subject.team).unwrap_or(&unused), None),
@@ -228,6 +233,7 @@ impl Meter {
                 });
             }
 
+            // Despite its name, `vcpu_hours` is in hours of whichever unit this meter counts.
             if let Some(budget) = account.find_budget(inherited)
                 && account.spent.is_used_up(&budget.with_vcpu_hours(budget.vcpu_hours * scale), now)
             {
@@ -434,9 +440,12 @@ impl Meter {
         }
     }
 
+    /// Sets or removes the allowance of the holder that `change` names. This clears the current usage, so the caller must
+    /// recount it.
     #[deny(clippy::wildcard_enum_match_arm)]
     pub(super) fn set(&mut self, change: &RunQuotaChange, now: Now) {
-        // The spending of one period says nothing about another. `RemovedBudgets` keeps it in case the period returns.
+        // An account's spending is reset if its budget gets another period, such as a week for a month. `RemovedBudgets` keeps
+        // the spending in case the period returns. A user without a budget inherits the one for each user.
         let period = |budget: Option<Budget>| budget.map(|budget| budget.period);
         let inherited = if matches!(change.key.holder, QuotaHolder::User(_)) { self.each_user } else { None };
         let mut set = |account: &mut MeterAccount| {
@@ -451,7 +460,8 @@ impl Meter {
             QuotaHolder::Everyone => set(&mut self.everyone),
             QuotaHolder::Team(team) => update_account(&mut self.teams, team, &mut set),
             QuotaHolder::User(user) => {
-                // An allowance that is set after the deletion is meant for the next user of this name.
+                // Drop what a deleted user of this name has left: an allowance that is set after the deletion is meant for the
+                // next one.
                 if change.allowance.is_some() {
                     self.forget_user(user);
                 }
@@ -462,6 +472,7 @@ impl Meter {
                 let old_period = period(before.and_then(|allowance| allowance.budget));
                 let new_period = period(change.allowance.and_then(|allowance| allowance.budget));
                 if old_period != new_period {
+                    // Only the users without a budget of their own follow this one.
                     let heirs = self.users.values_mut().filter(|account| account.find_budget(None).is_none());
                     for account in heirs {
                         account.spent = BudgetUse::default();
@@ -471,6 +482,7 @@ impl Meter {
             _ => unreachable_variant(),
         }
 
+        // Note the VM sizes that have the scope's GPU model, and whether any team now has a guarantee.
         self.vm_sizes.extend(change.vm_sizes.iter().cloned());
         self.has_owners = self.teams.keys().any(|team| self.nominal(team) > 0);
         self.clear_use(now);

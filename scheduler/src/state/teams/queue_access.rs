@@ -54,15 +54,18 @@ impl AccessDenial {
 
 impl State {
     /// Checks the rights of a run that enters a queue: by submission, schedule, step, retry, repair or move.
+    /// Only the parts that `entry` sets are checked. Operators are exempt.
     pub(crate) fn check_queue_access(&self, entry: QueueEntry<'_>) -> Result<(), AccessDenial> {
         let QueueEntry { owner, workspace, team, pool, class, rules } = entry;
         if team.is_some() {
             self.check_team(owner, workspace, team).map_err(AccessDenial::Team)?;
         }
+        // A pool that belongs to a team is open only to those who may submit for that team.
         if let Some(team) = pool.and_then(|id| self.pool(id)?.settings.team.as_deref()) {
             self.check_team(owner, workspace, Some(team)).map_err(AccessDenial::Pool)?;
         }
 
+        // The pool's partitions and its rules for teams may exclude this combination of team, class and partition.
         if let Some((id, selector)) = rules
             && let Some((pool, options)) = self.pool(id).zip(self.pool_options.get(&id))
             && let Some(reason) = options.describe_denial(&pool.settings.name, selector)
@@ -71,6 +74,7 @@ impl State {
             return Err(AccessDenial::Class(reason));
         }
 
+        // A class without a list of users and teams is open to all.
         let Some((id, class)) = class else { return Ok(()) };
         let Some(access) = self.pool_options.get(&id).and_then(|options| options.class_access.get(class))
         else {
@@ -130,12 +134,14 @@ impl State {
     /// Refuses the retry of the run `id` if its owner has lost the right to its team, its pool or its class.
     pub(in crate::state) fn check_retry_access(&self, id: RunId) -> Result<(), Refusal> {
         let Some(run) = self.run(id) else { return Ok(()) };
+        // Older logs replay without this check. A mutant is a deliberate bug that only tests switch on.
         if !self.has_reached(migration::CURRENT_ACCESS) || mutants::is(Mutant::RetryWithLostTeam) {
             return Ok(());
         }
         let owner = self.owner(id);
 
-        // A fallback is the operator's choice, so a guest is checked where it was submitted.
+        // A run that has moved to a fallback pool did so by the operator's choice. So it is checked in its home, the pool that
+        // it was submitted to, with the class that it has there.
         let home = self.home_pool(id).unwrap_or(run.pool);
         let class = match self.find_home_terms(id) {
             Some(terms) => terms.class.as_deref(),
@@ -150,6 +156,7 @@ impl State {
         };
 
         let reason = match self.check_queue_access(entry) {
+            // The owner has all rights, but the pool may no longer have the class.
             Ok(()) => class.and_then(|class| self.describe_removed_class(id, run, home, class)),
             Err(AccessDenial::Team(_)) => Some(format!(
                 "its owner {owner} may no longer submit runs for team {}; submit the job again for another team",

@@ -74,11 +74,14 @@ impl Users {
         }
     }
 
+    /// Records a sign-in that the identity provider has confirmed: creates the person's user if it is new, gives it the rights
+    /// of the person's groups, and adds a token for the session.
     pub(super) fn sign_in(&mut self, new: &NewSignIn, wall: WallMicros) -> Result<(), Refusal> {
         check_name("name of a token", &new.token_name)?;
         new.rights.check_names()?;
         self.check_token(&new.token)?;
 
+        // A known person must keep their name, and a new one needs a name that is free. A person has no default token.
         match self.of_person(&new.person) {
             Some((name, _)) if name == new.name => {}
             None if self.is_free(&new.name) => {
@@ -94,8 +97,11 @@ impl Users {
         // Drop expired tokens first, so that extending the user's expiry does not revive them.
         user.drop_expired_tokens(wall);
         user.expires = Some(wall.after(AFTER_SIGN_IN));
+        // The number of sign-ins is limited, and refusing the new one could lock the person out.
         user.evict_oldest_sign_in();
 
+        // The token `expires` unless it is renewed, and the sign-in `ends` in any case. Without a refresh token there is no
+        // renewal.
         let expires = wall.after(new.lifetime.min(new.longest));
         let ends = if new.refresh_token.is_empty() { expires } else { wall.after(new.longest) };
         let sign_in = Some(SignIn {
@@ -104,6 +110,7 @@ impl Users {
             ends,
             signed_out: false,
         });
+        // `Owner` is the highest role that the token may grant, so it has all of the user's rights.
         let token =
             NamedToken { sign_in, ..NamedToken::new(new.token, wall, Some(expires), AccessRole::Owner) };
         user.tokens.insert(new.token_name.clone(), token);

@@ -166,21 +166,26 @@ impl State {
         }
     }
 
+    /// Applies a change of a person's notification settings, or the leader's report of due events or of deliveries.
     pub(super) fn apply_notification(&mut self, command: &NotificationCommand) -> Result<Outcome, Refusal> {
         match command {
             NotificationCommand::Subscribe { user, subscription, secrets_key } => {
                 self.subscribe(user, subscription.as_ref(), secrets_key.as_deref())?;
             }
             NotificationCommand::Test { user } => {
+                // The message has no further fields, and goes to the user's own addresses. It is tried at once, even after
+                // failures.
                 self.notify_person(user, WebhookEvent::new("notifications.test", &[]), &[]);
                 self.webhooks.notifications.end_back_off(user);
             }
+            // These events follow from the passing of time or from measurements, so no log entry has announced them.
             NotificationCommand::Announce { runs, reminders } => {
                 for due in runs {
                     self.announce(due.run, &[due.kind.as_str()], &due.reason, due.unless_since);
                 }
                 self.send_reminders(reminders);
             }
+            // The leader has decided not to send the message with this sequence number to the user's webhook.
             NotificationCommand::Skip { user, number } => {
                 let person = self.webhooks.notifications.find_mut(user);
                 if let Some(queue) =
@@ -189,7 +194,9 @@ impl State {
                     queue.remove_message(*number);
                 }
             }
+            // `done` lists the messages that leave the queue. `delivered` of them have arrived, and the rest count as dropped.
             NotificationCommand::Tried { user, channel, done, delivered, failure } => {
+                // One delivered email shows that the mail server works again, for everyone.
                 if *channel == PersonalChannel::Email && *delivered > 0 {
                     self.webhooks.notifications.mail_outage = None;
                 }

@@ -18,9 +18,12 @@ fn find_gpu_count(stored: &StoredBooking) -> Option<(u32, Option<&str>)> {
 }
 
 impl State {
+    /// Refuses `new` if, at any time from now on, it names a node of another booking, or the pool has too few GPUs for all.
     pub(super) fn check_booking_conflicts(&self, new: &StoredBooking) -> Result<(), Refusal> {
+        // A booking of the same name is the one that `new` replaces.
         let others = self.list_pool_bookings(new.pool).filter(|other| other.booking.name != new.booking.name);
         let mut others: Vec<&StoredBooking> = others.map(|other| &**other).collect();
+        // A mutant is a deliberate bug that only tests switch on.
         if mutants::is(Mutant::AcceptOverlap) {
             others.clear();
         }

@@ -60,6 +60,7 @@ impl State {
     }
 
     /// Returns why the booking exceeds the pool's limits on personal bookings, or `None` if it is within them.
+    /// `user` books `count` GPUs, and `window` is the part of the booked time that is still to come.
     fn find_exceeded_limit(
         &self,
         new: &StoredBooking,
@@ -144,12 +145,15 @@ impl State {
         })
     }
 
-    /// Returns the most that `meter` can count of a booking, whichever GPUs it gets, or `None` if that is nothing.
+    /// Returns the most that `meter`, the counter of one run quota, can count of a booking, whichever GPUs it gets, with the
+    /// team that pays. Returns `None` if it counts nothing.
     fn measure_booked<'a>(&'a self, meter: &Meter, stored: &'a StoredBooking) -> Option<BookedAmount<'a>> {
         let pool = self.pool(stored.pool)?;
+        // The subject is the accounts that pay. Only a personal booking has a user.
         let user = stored.booking.find_personal_terms().map_or("", |(user, _)| user);
         let subject = self.find_booking_subject(user, pool);
 
+        // Measures resources as if one element of that subject held them. The meter may count only some models of GPUs.
         let measure = |resources, node: Option<NodeId>, devices| {
             let names = node.map(|node| self.find_gpu_names(node)).unwrap_or_default();
             meter.measure(
@@ -160,6 +164,7 @@ impl State {
 
         let amount: u64 = if let BookedResources::Gpus { count, model } = &stored.booking.resources {
             // The GPUs may come from any node or future VM, so count each as the dearest one.
+            // Each candidate is a node's size, its id, and its GPUs of the booked model with any amount of memory.
             let nodes = self.nodes().filter(|(_, node)| node.pool == stored.pool);
             let of_nodes = nodes
                 .map(|(id, node)| (node.capacity(pool), Some(id), self.select_gpus(id, model.as_deref(), 0)));
@@ -172,6 +177,7 @@ impl State {
             });
             per_gpu.max()?.saturating_mul(u64::from(*count))
         } else {
+            // The booking names its nodes, so its parts are known.
             let parts = self.list_booked_parts(stored).into_iter();
             parts.map(|(node, part)| measure(part.resources, Some(node), part.devices)).sum()
         };
@@ -233,11 +239,14 @@ impl MeterCheck<'_> {
     }
 
     /// Checks that the `charged` bookings fit the budget of `account` in every period that the window touches.
+    /// Returns the reason for a refusal, or `None` if they fit or the account has no budget.
     fn check_budget(&self, account: &RunQuotaAccount, charged: &[&BookedAmount<'_>]) -> Option<String> {
         let key = &account.key;
         let spending = account.spending?;
         let period = spending.budget.period;
-        let hour = key.scope.unit.scale() * HOUR_MILLIS;
+        // Amounts are the meter's steps times milliseconds, and this is one unit for an hour. `vcpu_hours` below is in hours of
+        // whichever unit the quota counts.
+        let unit_hour = key.scope.unit.scale() * HOUR_MILLIS;
         let now = self.state.wall;
 
         let mut at = self.window.from;
@@ -252,12 +261,13 @@ impl MeterCheck<'_> {
                 one.amount.saturating_mul(spans.sum())
             };
             let booked = charged.iter().map(measure).fold(0, u64::saturating_add);
+            // Nothing has been spent in a period that has not begun.
             let spent = if start <= now { spending.used } else { 0 };
-            let left = spending.budget.vcpu_hours.saturating_mul(hour).saturating_sub(spent);
+            let left = spending.budget.vcpu_hours.saturating_mul(unit_hour).saturating_sub(spent);
 
             if booked > left {
-                let left = left / hour;
-                let booked = booked.div_ceil(hour);
+                let left = left / unit_hour;
+                let booked = booked.div_ceil(unit_hour);
                 return Some(format!(
                     "the budget for {key} has {left} hours left in that {period}, and {booked} would be booked; book fewer \
                      GPUs or a shorter time"
@@ -269,38 +279,43 @@ impl MeterCheck<'_> {
     }
 
     /// Checks that what the user's team holds at the time `at` leaves every other team its guarantee.
+    /// Returns the reason for a refusal, or `None` if it does.
     fn check_guarantees(&self, accounts: &[RunQuotaAccount], at: WallMicros) -> Option<String> {
-        let own = self.subject.team;
+        let own_team = self.subject.team;
 
         // List the other teams that have a guarantee, and then add what each team has booked.
-        let mut held = BTreeMap::<&str, u64>::new();
+        let mut booked_by_team = BTreeMap::<&str, u64>::new();
         for account in accounts {
             if let QuotaHolder::Team(team) = &account.key.holder
-                && team != own
+                && team != own_team
                 && self.meter.nominal(team) > 0
             {
-                held.insert(team, 0);
+                booked_by_team.insert(team, 0);
             }
         }
-        let owners: Vec<&str> = held.keys().copied().collect();
+        let owners: Vec<&str> = booked_by_team.keys().copied().collect();
         if owners.is_empty() {
             return None;
         }
 
         for one in self.booked.iter().filter(|one| one.stored.booking.is_active(at)) {
-            *held.entry(one.team).or_default() += one.amount;
+            *booked_by_team.entry(one.team).or_default() += one.amount;
         }
 
-        // Each other team keeps its guarantee, or its bookings if those are larger.
-        let needed = held.remove(own).unwrap_or(0) + self.measure_lasting_runs(at);
-        let of_others: u64 = held.iter().map(|(team, booked)| self.meter.nominal(team).max(*booked)).sum();
-        let available = self.measure_capacity().saturating_sub(of_others).max(self.meter.nominal(own));
+        // The user's team needs its bookings, and the runs that will still hold its guarantee then. Each other team keeps its
+        // guarantee, or its bookings if those are larger. The rest is available, and never less than the team's own guarantee.
+        let needed = booked_by_team.remove(own_team).unwrap_or(0) + self.measure_lasting_runs(at);
+        let of_others: u64 =
+            booked_by_team.iter().map(|(team, booked)| self.meter.nominal(team).max(*booked)).sum();
+        let available = self.measure_capacity().saturating_sub(of_others).max(self.meter.nominal(own_team));
         if needed <= available {
             return None;
         }
 
+        // The message is in whole units, rounded so that the shortage shows.
         let unit = &self.meter.scope().unit;
-        let who = if own.is_empty() { "users without a team".to_owned() } else { format!("team {own}") };
+        let who =
+            if own_team.is_empty() { "users without a team".to_owned() } else { format!("team {own_team}") };
         Some(format!(
             "it would take from the guarantee of {}: the bookings and runs of {who} would hold {} {unit} at that time, \
              and {} are available to them; book fewer GPUs or another time",

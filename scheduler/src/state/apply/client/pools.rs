@@ -39,6 +39,7 @@ impl State {
         }
 
         let known = known.map(|(id, _)| id);
+        // Predicted run times must not outlast the pool's use of them for backfill.
         let had_predictions = known.is_some_and(|id| self.predicts_run_times(id));
         let id = match known {
             Some(id) => self.change_pool(id, &settings, context)?,
@@ -48,11 +49,14 @@ impl State {
             self.drop_predictions(id, context);
         }
 
+        // Applying a pool starts afresh: its VMs may have other build tools now, and its settings are written for the present
+        // defaults.
         if let Some(pool) = self.pools.get_mut(&id) {
             pool.missing_tools = Default::default();
             pool.predates_upgrade = false;
         }
 
+        // A pool of joined machines has exactly their nodes, whatever the settings say. History gets the settings too.
         self.count_machine_nodes(id, context);
         context.touch(IndexUpdate::Pool(id));
         self.record_pool(&settings, context);
@@ -84,6 +88,7 @@ impl State {
         id
     }
 
+    /// Gives the pool `id` new `settings`, and returns `id`. Its VM size, tier and region are fixed.
     fn change_pool(
         &mut self,
         id: PoolId,
@@ -105,23 +110,27 @@ impl State {
             return bad(BrokenRule::SizeChanged.text());
         }
 
-        let before = pool.account();
+        // The account is the quota account that pays for the pool's nodes.
+        let old_account = pool.account();
         let old_order = pool.settings.order;
         let old_preemption = pool.settings.policy.preemption;
         pool.settings = settings.clone();
+        // The new settings may fix what made requests for nodes fail, so end the back-off.
         pool.retry_at = self.now;
-        let after = pool.account();
+        let new_account = pool.account();
 
         // Bring the ledgers and the queue in line with the new settings.
-        if before != after && !mutants::is(Mutant::KeepAccount) {
-            self.move_charges(id, &before, &after);
+        if old_account != new_account && !mutants::is(Mutant::KeepAccount) {
+            self.move_charges(id, &old_account, &new_account);
 
             // The previous account has free quota again.
             context.touch(IndexUpdate::Quota);
         }
-        if before.team != after.team {
+        // Runs without a team count towards the run quotas of their pool's team.
+        if old_account.team != new_account.team {
             self.run_quota = self.recount_quota();
         }
+        // Usage per person is kept only while the queue is ordered by people.
         if old_order != settings.order {
             self.recount_personal_use(id);
         }
@@ -150,6 +159,8 @@ impl State {
         }
     }
 
+    /// Starts to delete a pool, which disappears with its last node and run. A pool with open runs is refused, unless `force`
+    /// is set, which cancels them.
     pub(super) fn delete_pool(
         &mut self,
         workspace: &str,
@@ -179,7 +190,8 @@ impl State {
             .map(|(run, _)| run)
             .collect();
         for run in open {
-            self.cancel_elements(run, None, context);
+            let all_elements = None;
+            self.cancel_elements(run, all_elements, context);
         }
 
         context.touch(IndexUpdate::Pool(id));

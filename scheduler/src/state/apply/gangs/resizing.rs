@@ -49,6 +49,7 @@ impl State {
     }
 
     /// Stops all members of an elastic run, so that it can grow, or so that the waiting run `by` gets its borrowed places.
+    /// Borrowed places are those beyond the run's minimum size. Returns `None` if the planner's decision no longer fits.
     pub(in crate::state::apply) fn resize(
         &mut self,
         id: RunId,
@@ -58,6 +59,7 @@ impl State {
         let run = self.run(id)?;
         let now = self.now;
         let elastic = run.elastic()?;
+        // All members must be running, and none may be stopping already.
         let members = self.list_steady_members(run)?;
         let cause = if by.is_some() { StopCause::Shrinking } else { StopCause::Growing };
         let is_waiting = |by| self.run(by).is_some_and(|by| by.startable() > 0);
@@ -66,9 +68,9 @@ impl State {
         }
 
         // The run keeps the places of its first members, up to its minimum.
-        let mut kept: BTreeMap<NodeId, u32> = BTreeMap::new();
+        let mut kept_members_by_node: BTreeMap<NodeId, u32> = BTreeMap::new();
         for attempt in members.iter().take(elastic.min as usize) {
-            *kept.entry(attempt.node).or_default() += 1;
+            *kept_members_by_node.entry(attempt.node).or_default() += 1;
         }
 
         let fences: Vec<Fence> = run.elements.placed().map(|(_, fence)| fence).collect();
@@ -77,7 +79,7 @@ impl State {
 
         // If one of these nodes is being drained, no claim is created and the run waits in the queue.
         if !mutants::is(Mutant::ResizeWithoutClaim) {
-            self.add_claim(id, &Vec::from_iter(kept), context);
+            self.add_claim(id, &Vec::from_iter(kept_members_by_node), context);
         }
         context.touch(IndexUpdate::Run(id));
         Some(())

@@ -20,13 +20,17 @@ pub(in crate::state::apply) struct GpuFailure {
 }
 
 impl State {
-    /// Counts the failure in `report` if the attempt, or another member of its gang, holds an unhealthy GPU. The first
-    /// few become failures of the system, which use up no retry.
+    /// Counts the failure in `report` if the attempt, or another member of its gang, holds an unhealthy GPU. The first few
+    /// become failures of the system, which use up no retry. After those the program is suspected of breaking GPUs.
+    ///
+    /// Returns the report to use instead, with the suspected run if any, or `None` if no GPU is to blame.
     pub(in crate::state::apply) fn review_gpu_failure(&mut self, report: &Report) -> Option<GpuFailure> {
+        // Older logs replay with every failure blamed on the program.
         if !report.end.may_be_caused_by_gpu() || !self.has_reached(migration::GPU_FAILURES) {
             return None;
         }
 
+        // An attempt that was requested to stop has not failed by itself.
         let attempt = self.attempts.get(&report.fence).filter(|attempt| attempt.stopping.is_none())?;
         let slot = attempt.slot;
         let run = self.runs.get(slot.run)?;
@@ -35,7 +39,8 @@ impl State {
             run.elements.placed().find_map(|(_, fence)| self.describe_broken_gpu(self.attempts.get(&fence)?))
         })?;
 
-        // The members of a gang share one count.
+        // The members of a gang share one count. It is put back only while it is within the limit, so it starts again
+        // afterwards.
         let element = if run.gang().is_some() { 0 } else { slot.element };
         let counts = &mut self.runs.get_mut(slot.run)?.terms.get_or_insert_default().past.gpu_failures;
         let count = counts.remove(&element).unwrap_or(0) + 1;

@@ -88,18 +88,22 @@ impl State {
         }
     }
 
+    /// Returns whether a waiting run for which a GPU is optional can expect one in the pool `id`.
     fn find_gpu_supply(&self, id: PoolId) -> GpuSupply {
         if !self.gives_optional_gpus(id) {
             return GpuSupply::Unavailable;
         }
         let is_ready = |(_, node): &(NodeId, &Node)| node.pool == id && node.is_ready();
         let mut nodes = self.nodes().filter(is_ready).peekable();
+        // Without a ready node, nothing shows yet that the GPUs are taken.
         if nodes.peek().is_none() {
             return GpuSupply::Available;
         }
 
+        // Holders that wait for their children are collected apart: a child that waited for such a GPU would never get it.
         let mut parents = BTreeSet::new();
         for (node_id, node) in nodes {
+            // `free()` has the free share of each GPU of the node. Those with an outage are left out.
             let in_service =
                 Devices::first(node.gpus.free().len()).difference(self.find_blocked_gpus(node_id));
             if in_service.iter().any(|device| node.gpus.free()[device] == Gpus::WHOLE) {

@@ -77,10 +77,13 @@ impl State {
 
     /// Puts a job into the first of its partitions that admits it, and keeps its settings for the others that do. If none
     /// does, describes what each one objects to.
+    /// A partition is a named part of the pool `id`, with its own machines and rules. Returns `None` if the job is admitted.
     pub(super) fn impose_partitions(&self, id: PoolId, submit: &mut Submit) -> Option<String> {
+        // Start from what the job names, without the effects of a partition that it was in before.
         let named = submit.settings.list_named_partitions().to_vec();
         submit.settings.reset_partitions(&named);
         let candidates = match self.list_candidate_partitions(id, submit) {
+            // Without a partition, only the rules of the pool, the class and the team apply.
             Ok(candidates) if candidates.is_empty() => {
                 return self.impose_selected_rules(id, submit);
             }
@@ -91,6 +94,7 @@ impl State {
         let mut first = None;
         let mut alternatives = Vec::new();
         let mut reasons = Vec::new();
+        // Try each partition on a copy, since its rules change the job. A reason that several share is given once.
         for name in candidates {
             let mut own_submit = submit.clone();
             match self.impose_partition(id, name, &mut own_submit) {
@@ -105,6 +109,7 @@ impl State {
 
         let Some(admitted) = first else { return Some(reasons.join(". Also, ")) };
         *submit = admitted;
+        // The alternatives include the first partition, so one alone leaves the run nowhere to switch to.
         if alternatives.len() > 1 {
             submit.settings.partitions.get_or_insert_default().alternatives = alternatives;
         }
@@ -112,6 +117,7 @@ impl State {
     }
 
     /// Lists the partitions that a job names, or else the default one. The list is empty if the job needs none.
+    /// Fails if the job names too many partitions, or one that the pool `id` lacks, or needs one and there is no default.
     fn list_candidate_partitions(&self, id: PoolId, submit: &Submit) -> Result<Vec<&str>, PartitionDenial> {
         let pool = self.pool(id).map_or("", |pool| &pool.settings.name);
         let options = self.pool_options.get(&id);
@@ -143,6 +149,7 @@ impl State {
             candidates.extend(options.and_then(|options| options.default_partition.as_deref()));
         }
 
+        // Only operators may run outside the partitions of a pool that has some.
         let owner = submit.settings.owner.as_deref().unwrap_or(SERVER_USER);
         if candidates.is_empty() && !known.is_empty() && !self.is_exempt(owner, &submit.workspace) {
             return Err(PartitionDenial(format!(
@@ -154,10 +161,12 @@ impl State {
     }
 
     /// Gives a job the machines and the rules of one partition, and describes the first rule that the job breaks.
+    /// Returns `None` if the partition `name` of the pool `id` admits the job.
     fn impose_partition(&self, id: PoolId, name: &str, submit: &mut Submit) -> Option<String> {
         let pool = self.pool(id)?;
         let machines = &self.pool_options.get(&id)?.partitions.get(name)?.machines;
         let place = format!("partition {name} of pool {}", pool.settings.name);
+        // Keep the machines that the job itself names, so that they can be restored when it leaves the partition.
         let choice = submit.settings.partitions.get_or_insert_default();
         choice.current = Some(name.to_owned());
         choice.own_machines.clone_from(&submit.settings.machines.only);
@@ -165,6 +174,7 @@ impl State {
             return Some(reason);
         }
 
+        // Narrow the job to the partition's machines. An empty list means any machine, so the job's must not become empty.
         if !machines.is_empty() {
             let allowed =
                 machines.iter().filter(|machine| submit.settings.machines.allows(Some(machine.as_str())));
@@ -176,6 +186,7 @@ impl State {
             }
         }
 
+        // Refuse a job that none of those machines could ever hold.
         if !submit.settings.machines.only.is_empty() && self.are_all_unsuitable(id, pool, submit) {
             let labels =
                 if submit.settings.require.is_empty() { "" } else { " and the labels that it requires" };

@@ -23,7 +23,8 @@ fn refuse(run: &Run, reason: &str) -> Refusal {
 }
 
 impl State {
-    /// Applies `settings`, one of which is a repair. Everything is checked before anything changes.
+    /// Applies `settings`, one of which is a repair: a change of where, when or at what size a run that is not on a node
+    /// starts. Everything is checked before anything changes.
     pub(super) fn repair_run(
         &mut self,
         id: RunId,
@@ -60,12 +61,14 @@ impl State {
         if let Some(members) = repair.members {
             self.check_new_members(id, run, members)?;
         }
+        // `after` lists the runs that this run is to wait for.
         let after = match &repair.after {
             Some(after) => Some(self.check_new_prerequisites(id, run, after)?),
             None => None,
         };
 
-        // A new place brings its own defaults and limits. Otherwise those of the present pool apply.
+        // A new place brings its own defaults and limits, so the job is admitted again, and takes the priority and expected
+        // time that result. Otherwise the limits of the present pool apply to a user's changes.
         let mut settings = settings.to_vec();
         let mut place = None;
         if changes_place {
@@ -77,6 +80,7 @@ impl State {
             self.check_changed_limits(id, &settings, user)?;
         }
 
+        // All checks of the repair have passed. The other settings go first, because they can still be refused.
         self.change_run_settings(id, &name, &settings, context)?;
         if let Some((pool, job)) = place {
             if let Some(count) = repair.members
@@ -118,6 +122,7 @@ impl State {
     }
 
     /// Checks the changed run as if its owner submitted it now, so that a repair escapes no limit.
+    /// Returns the run's new pool, and its job with the defaults of that pool.
     fn admit_again(
         &self,
         id: RunId,
@@ -137,6 +142,7 @@ impl State {
         submit.pool = repair.pool.clone().or(submit.pool);
         submit.count = repair.members.unwrap_or(submit.count);
 
+        // An empty name removes the class.
         if let Some(class) = &repair.class {
             submit.settings.class = if class.is_empty() { None } else { Some(class.clone()) };
         }
@@ -168,18 +174,22 @@ impl State {
             self.check_build_tools(pool, &submit)?;
         }
 
-        // The run must not count against the limits on queued runs twice.
-        let mut without = self.fork();
-        without.refund_queued_run(id);
-        let ruled = without.admit_to_pool(pool, &submit, SubmittedAs::Run)?;
-        Ok((pool, ruled.unwrap_or(submit)))
+        // The run must not count against the limits on queued runs twice, so admit it in a copy of the state without its
+        // charge.
+        let mut state_without_run = self.fork();
+        state_without_run.refund_queued_run(id);
+        let with_defaults = state_without_run.admit_to_pool(pool, &submit, SubmittedAs::Run)?;
+        Ok((pool, with_defaults.unwrap_or(submit)))
     }
 
-    /// Returns the job of a run, without the priority and the time limit that it has from its pool or class.
+    /// Rebuilds the job of a run, so that it can be admitted again. Values that the run has from its pool or class are left
+    /// out, so that a new pool or class can supply its own.
     fn rebuild_job(&self, id: RunId, run: &Run) -> Submit {
         let mut settings = self.settings(id).cloned().unwrap_or_default();
         let rules = self.find_rules_of(id);
         let mut expected_time = run.terms.as_ref().and_then(|extras| extras.expected_time);
+        // A value that equals the default is taken to be that default. A default time limit may also have set the expected
+        // time.
         let default_time = rules.defaults.time.or(rules.limits.time);
         if settings.stated.time_limit.is_none() && settings.attempts.time_limit == default_time {
             settings.attempts.time_limit = None;
@@ -199,6 +209,7 @@ impl State {
         Submit {
             name: run.name.to_string(),
             workspace: self.workspace_name(run.workspace).to_owned(),
+            // The experiment and the body are not in the state, and admission does not need them.
             experiment: String::new(),
             pool: self.pool(self.home_pool(id).unwrap_or(run.pool)).map(|pool| pool.settings.name.clone()),
             count: run.elements.counts().waiting,
@@ -218,14 +229,15 @@ impl State {
         }
     }
 
-    /// Makes `pool` the home of a run, and gives the run what `submit` has received from the rules there.
+    /// Makes `pool` the home of a run, as if it had been submitted there. `submit` is its job with the defaults of that pool.
     fn adopt_place(&mut self, id: RunId, pool: PoolId, submit: Submit, context: &mut ApplyContext<'_>) {
         let mut settings = submit.settings;
         if self.home_pool(id).or(self.run(id).map(|run| run.pool)) != Some(pool) {
-            // The run now names its pool.
+            // The run now names its pool, so it no longer chooses among the VM sizes of serverless runs.
             settings.offers.clear();
         }
 
+        // The charge against quotas of queued runs depends on the new settings. It is made again after the command.
         self.refund_queued_run(id);
         let require = settings.requirement_hash();
         if settings.partitions.is_some() || self.settings(id).is_some_and(|own| own.partitions.is_some()) {
@@ -234,6 +246,7 @@ impl State {
             self.change_extras(id, &|extras| extras.require = require, context);
         }
 
+        // A move records the run as a guest, one that is away from its home pool. Here the new pool becomes its home.
         self.move_run(id, pool, context);
         self.guests.remove(&id);
         self.settings.change(id, |own| *own = settings);
@@ -249,6 +262,7 @@ impl State {
             run.band = Band::of(submit.priority);
         }
 
+        // The run has no earlier or cheaper pool to return to.
         let extras = run.terms.get_or_insert_default();
         extras.moved_from = None;
         extras.cheaper = None;
@@ -258,6 +272,7 @@ impl State {
         self.update_backfill_time(id, context);
     }
 
+    /// Looks up the runs in `after` that the run `id` is to wait for. Refuses them if the run could then never start.
     fn check_new_prerequisites(
         &self,
         id: RunId,
@@ -280,6 +295,7 @@ impl State {
             if let Some(prerequisite) = self.run(next)
                 && seen.insert(next)
             {
+                // A run waits for its prerequisites, for the runs that must reach its milestones, and for its children.
                 unvisited
                     .extend(prerequisite.terms.iter().flat_map(|extras| &extras.after).map(|(run, _)| *run));
                 unvisited.extend(self.list_milestones(next).map(|(run, ..)| run));

@@ -29,6 +29,8 @@ struct SizeObstacles {
 
 impl State {
     /// Chooses the pools of a run that names none, and creates those that do not exist.
+    /// `serverless` lists the VM sizes of the job's provider account, and `other_accounts` those of further accounts. Returns
+    /// the best pool, with the pools that the run may move to.
     pub(in crate::state::apply) fn ensure_serverless_pools(
         &mut self,
         workspace: WorkspaceId,
@@ -37,6 +39,8 @@ impl State {
         other_accounts: &[Serverless],
         context: &mut ApplyContext<'_>,
     ) -> Result<ChosenPool, Refusal> {
+        // Only a run on rented VMs may use further accounts, and not in the oldest logs. The accounts share the limited number
+        // of fallbacks equally.
         let is_rented = self.rentals.account(&serverless.region).is_some();
         let spans_accounts = is_rented && self.has_reached(migration::SERVERLESS_ACCOUNTS);
         let mut accounts = vec![serverless];
@@ -50,6 +54,8 @@ impl State {
             let ranked = self.rank_sizes(workspace, submit, account, is_rented)?;
             choices.extend(ranked.into_iter().take(sizes_each));
         }
+        // Each account's sizes are ranked already. Across accounts, prefer the fewest obstacles, then a known price, then the
+        // lowest.
         if accounts.len() > 1 {
             let rank = |choice: &PoolSettings| {
                 let price = choice.size.hourly_price_micros;
@@ -65,6 +71,7 @@ impl State {
             choice.policy.fallbacks = names.iter().filter(|name| **name != choice.name).cloned().collect();
             let known = self.find_pool(workspace, &choice.name).map(|(id, _)| id);
             let id = known.unwrap_or_else(|| self.add_pool_for_runs(workspace, &choice, context));
+            // A pool that existed already lacks the fallbacks of this run.
             if spans_accounts {
                 self.add_fallbacks(id, choice.policy.fallbacks, context);
             }
@@ -80,6 +87,7 @@ impl State {
             self.ensure_serverless_pools(workspace, submit, &dedicated, &[], context).ok();
         }
 
+        // An empty list does not restrict the run's moves.
         let suitable_pools = if spans_accounts { pools } else { Vec::new() };
         Ok(ChosenPool { pool: first, offers: Vec::new(), suitable_pools })
     }

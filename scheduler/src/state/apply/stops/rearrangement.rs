@@ -23,6 +23,8 @@ impl State {
         let is_stopped = |id: RunId| stops.iter().any(|stop| stop.run == id);
         let is_growing = |id: RunId| stops.iter().any(|stop| stop.run == id && stop.rule == StopRule::Grow);
 
+        // `by` is the run that gets the freed resources, and must still want them. Every stop must still be allowed. A claim is
+        // for a run that waits or is stopped here, on nodes that are still ready. Earlier machine versions refuse the command.
         let is_valid = self.has_reached(migration::REARRANGEMENTS)
             && by.is_none_or(|by| is_waiting(by) || is_growing(by))
             && stops.iter().all(|stop| self.allows_stop(stop, *by))
@@ -39,6 +41,7 @@ impl State {
         for (id, places) in claims {
             let run = self.run(*id)?;
             let is_restart = is_stopped(*id);
+            // A mutant is a deliberate bug that only tests switch on.
             if mutants::is(Mutant::ResizeWithoutClaim) && self.is_resizing(run) {
                 continue;
             }
@@ -106,6 +109,8 @@ impl State {
     }
 
     /// Names the rule by which `run` is stopped, and the run, team or booking that this serves.
+    /// `by` is the run that gets the resources. The text is shown to the stopped run's owner, so it names nothing of another
+    /// workspace.
     fn describe_stop(&self, run: &Run, rule: &StopRule, by: Option<RunId>) -> String {
         let served = match by.and_then(|by| self.run(by)) {
             Some(by) if by.workspace == run.workspace => format!("run {}", by.name),
