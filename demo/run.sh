@@ -50,10 +50,16 @@ stop_mail() {
   mail=''
 }
 
-clean_up() {
+stop_all() {
   stop_worker
   stop_server
   stop_mail
+  # This shell works in the lab's folder, and would count as a process of the demo.
+  cd /
+}
+
+clean_up() {
+  stop_all
   local left
   left=$(demo_processes)
   # shellcheck disable=SC2086
@@ -166,9 +172,7 @@ if [ -n "${KEEP:-}" ]; then
   show ui --print
   wait "$server"
 else
-  stop_worker
-  stop_server
-  stop_mail
+  stop_all
   check "no process of the demo is left" test -z "$(demo_processes)"
   say "The portal was at http://$address/. \`make demo KEEP=1\` leaves it up, and signs you in."
 fi
