@@ -305,6 +305,7 @@ fn record(
         checkpoint_dir: None,
         has_code_files: false,
         stable_work: None,
+        prepared_at: None,
         scratch: Vec::new(),
     }
 }

@@ -2,7 +2,15 @@
 
 mod excess;
 
-use std::{collections::BTreeSet, convert::Infallible, fs::File, io, os::fd::OwnedFd, path::Path};
+use std::{
+    collections::BTreeSet,
+    convert::Infallible,
+    fs::File,
+    io,
+    os::fd::OwnedFd,
+    path::Path,
+    time::{Duration, SystemTime, UNIX_EPOCH},
+};
 
 use tidegate_spec::KEEP_FILES_BYTES;
 use tidegate_store::{
@@ -20,12 +28,15 @@ use crate::{
 /// The longest path and the deepest nesting that are listed. Both leave room below the limits of a stored directory.
 const MAX_PATH_BYTES: usize = 3500;
 const MAX_DEPTH: usize = 200;
+/// How far the kernel's clock for file times may lag.
+const MAX_TICK: Duration = Duration::from_millis(10);
 
 /// The rules that select the stored part of a working directory.
 #[derive(Debug, Clone)]
 pub(crate) struct WorkdirRules {
     /// What was there before the command started, and is not stored unless it changes.
     pub(crate) code: CodeFiles,
+    prepared_at: Option<SystemTime>,
     /// The job's `checkpoint_dir`, which is stored as the checkpoint.
     checkpoint_dir: Option<String>,
     /// The limit on what lies outside the checkpoint directory, `outputs` and `logs`.
@@ -58,6 +69,7 @@ impl WorkdirRules {
     pub(crate) fn new(record: &AttemptRecord, code: CodeFiles) -> Self {
         Self {
             code,
+            prepared_at: record.prepared_at,
             checkpoint_dir: record.checkpoint_dir.clone(),
             keep_bytes: record.assignment.settings.keep_bytes.unwrap_or(KEEP_FILES_BYTES),
             scratch: record.scratch.clone(),
@@ -66,6 +78,14 @@ impl WorkdirRules {
 
     pub(crate) fn is_scratch(&self, path: &str) -> bool {
         self.scratch.iter().any(|scratch| Path::new(path).starts_with(scratch))
+    }
+
+    /// Returns `true` if the command may have touched an entry. That proves no change, since a new link or owner counts too.
+    fn may_be_touched(&self, found: EntryMetadata) -> bool {
+        let start = self.prepared_at.and_then(|prepared| prepared.duration_since(UNIX_EPOCH + MAX_TICK).ok());
+        start.is_some_and(|start| {
+            found.changed >= (start.as_secs().cast_signed(), start.subsec_nanos().into())
+        })
     }
 
     /// Compares the working directory `work` with the code. The command may be running. Blocks.
@@ -169,7 +189,10 @@ impl WorkdirWalk<'_> {
             return Some(EnteredDirectory { found, written: self.changes.written.len() });
         } else if found.is_file() || found.is_symlink() {
             self.code_found += usize::from(self.rules.code.contains(&path));
-            if !self.rules.code.has_unchanged(&path, found) {
+            let code = &self.rules.code;
+            if !code.has_unchanged(&path, found)
+                || (self.rules.may_be_touched(found) && code.has_overwritten_twin(self.root, &path))
+            {
                 self.changes.written.push(WrittenEntry { path, found });
             }
         }

@@ -1,23 +1,51 @@
 //! Separates a run's results from the files of its code, such as the outputs of an earlier run.
 //!
 //! Before the command starts, the version of each code file is noted. A file that the command writes, copies or
-//! replaces has another.
+//! replaces has another, with one exception: `cp -p` onto a *twin*, a file with the same size and modification time. So the
+//! content of small twins is noted too.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::fs::{self, Metadata};
-use std::io;
+use std::io::{self, Read};
 use std::path::Path;
 
 use serde::{Deserialize, Serialize};
 
 use crate::scan::is_placeholder;
 use crate::tree::{FolderTree, TreeEntry, TreeKind};
-use crate::{EntryMetadata, FileVersion, beneath, has_vanished};
+use crate::{Digest, EntryMetadata, FileVersion, OpenFolder, beneath, has_vanished, hash_reader};
+
+/// The size of the largest twin whose content is compared. Each scan of a running command may repeat that.
+const MAX_TWIN_BYTES: u64 = 1 << 20;
 
 /// The files and links of a run's code as they were before its command started, and its empty directories, whose paths
 /// end with `/`.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
-pub struct CodeFiles(BTreeMap<String, (u64, u64, i64, i64)>);
+pub struct CodeFiles(BTreeMap<String, NotedFile>);
+
+/// The inode, size and modification time of a file, whether it is executable, and the content of a twin. The last two are
+/// missing in the lists of layers, and in those of 0.6.0.
+#[derive(Debug, Clone, Copy, Default, Serialize, Deserialize)]
+struct NotedFile(u64, u64, i64, i64, #[serde(default)] Option<bool>, #[serde(default)] Option<Digest>);
+
+impl NotedFile {
+    fn of(found: EntryMetadata) -> NotedFile {
+        let FileVersion { inode, size, modified } = found.version;
+        NotedFile(inode, size, modified.0, modified.1, Some(found.is_executable()), None)
+    }
+
+    fn version(self) -> FileVersion {
+        FileVersion { inode: self.0, size: self.1, modified: (self.2, self.3) }
+    }
+
+    fn matches(self, found: EntryMetadata) -> bool {
+        self.version() == found.version && self.4.is_none_or(|executable| executable == found.is_executable())
+    }
+
+    fn content(self) -> Option<Digest> {
+        self.5
+    }
+}
 
 impl CodeFiles {
     /// Records the files of `tree`, which was written to `work`. Their times must be in the past.
@@ -26,17 +54,47 @@ impl CodeFiles {
     /// When a file cannot be looked at.
     pub fn note(tree: &FolderTree, work: &Path) -> io::Result<CodeFiles> {
         let note = |entry: &TreeEntry| {
-            Ok((
-                entry.path.clone(),
-                to_stored(FileVersion::of(&fs::symlink_metadata(work.join(&entry.path))?)),
-            ))
+            let found = fs::symlink_metadata(work.join(&entry.path))?;
+            Ok((entry.path.clone(), NotedFile::of((&found).into())))
         };
         let files = tree.entries().iter().filter(|entry| entry.kind != TreeKind::Dir);
         let mut code = files.map(note).collect::<io::Result<_>>().map(CodeFiles)?;
         for entry in tree.entries().iter().rev().filter(|entry| entry.kind == TreeKind::Dir) {
             code.add_directory(&entry.path);
         }
+        code.note_twins(tree);
         Ok(code)
+    }
+
+    fn note_twins(&mut self, tree: &FolderTree) {
+        let mut groups: HashMap<_, Vec<(&str, Digest)>> = HashMap::new();
+        for entry in tree.entries() {
+            if let TreeKind::File { digest, size: size @ ..=MAX_TWIN_BYTES, .. } = entry.kind {
+                let modified = self.0[&entry.path].version().modified;
+                groups.entry((size, modified)).or_default().push((&entry.path, digest));
+            }
+        }
+
+        let differs = |group: &Vec<(&str, Digest)>| group.iter().any(|(_, digest)| *digest != group[0].1);
+        for (path, digest) in groups.into_values().filter(differs).flatten() {
+            self.0.entry(path.to_owned()).and_modify(|noted| noted.5 = Some(digest));
+        }
+    }
+
+    /// Records that the file at `path` was replaced, even if the new one has got the inode, size and time of the old one.
+    pub fn note_replaced(&mut self, path: &str) {
+        if let Some(noted) = self.0.get_mut(path) {
+            *noted = NotedFile::default();
+        }
+    }
+
+    /// Returns `true` if the file at `path` below `work` is a twin and no longer has its content. One that cannot be read
+    /// could not be stored either, so it counts as unchanged.
+    pub fn has_overwritten_twin(&self, work: &OpenFolder, path: &str) -> bool {
+        let Some(content) = self.0.get(path).and_then(|noted| noted.content()) else { return false };
+        let hashed =
+            beneath::open_file_at(work, path).and_then(|file| hash_reader(&mut file.take(MAX_TWIN_BYTES)));
+        hashed.is_ok_and(|(digest, _)| digest != content)
     }
 
     /// Records that the directory at `path` came with the code, even if it is empty.
@@ -69,7 +127,7 @@ impl CodeFiles {
 
     /// Records one more file that does not count as a result unless it changes.
     pub fn add(&mut self, path: &str, found: &Metadata) {
-        self.0.insert(path.to_owned(), to_stored(FileVersion::of(found)));
+        self.0.insert(path.to_owned(), NotedFile::of(found.into()));
     }
 
     /// Forgets the files at or below `path`, which the command will not see.
@@ -109,24 +167,21 @@ impl CodeFiles {
         self
     }
 
-    /// Returns `true` if the file at `path`, with the metadata `found`, came with the code and was not written to.
+    /// Returns `true` if the file at `path`, with the metadata `found`, came with the code and shows no change.
     pub fn has_unchanged(&self, path: &str, found: impl Into<EntryMetadata>) -> bool {
         let found = found.into();
         // Before a run writes into a linked directory of the checkout, its layer replaces that link with one for each entry.
         let is_below_link = || path.match_indices('/').any(|(end, _)| self.0.contains_key(&path[..end]));
-        self.0.get(path) == Some(&to_stored(found.version)) || (found.is_symlink() && is_below_link())
+        self.0.get(path).is_some_and(|noted| noted.matches(found)) || (found.is_symlink() && is_below_link())
     }
-}
-
-fn to_stored(version: FileVersion) -> (u64, u64, i64, i64) {
-    (version.inode, version.size, version.modified.0, version.modified.1)
 }
 
 /// Removes unchanged code files, and folders that have only such files, from `entries`. Returns the number of these files,
 /// without placeholders that only make git keep a directory.
 pub fn leave_out_code_files(code: &CodeFiles, work: &Path, entries: &mut Vec<TreeEntry>) -> usize {
     let is_unchanged = |entry: &TreeEntry| {
-        code.0.contains_key(&entry.path)
+        let has_content = |content| matches!(entry.kind, TreeKind::File { digest, .. } if digest == content);
+        code.0.get(&entry.path).is_some_and(|noted| noted.content().is_none_or(has_content))
             && fs::symlink_metadata(work.join(&entry.path))
                 .is_ok_and(|found| code.has_unchanged(&entry.path, &found))
     };
@@ -167,6 +222,20 @@ fn add_parents(folders: &mut BTreeSet<String>, path: &str) {
 mod tests {
     use super::*;
     use crate::{FileTimes, ScanOptions, scan_folder};
+
+    #[test]
+    fn a_list_with_only_inodes_sizes_and_times_is_read() {
+        let file = tempfile::NamedTempFile::new().unwrap();
+        let found = file.as_file().metadata().unwrap();
+        let FileVersion { inode, size, modified } = FileVersion::of(&found);
+        let list = BTreeMap::from([
+            ("same", (inode, size, modified.0, modified.1)),
+            ("other", (inode, size + 1, modified.0, modified.1)),
+        ]);
+
+        let code: CodeFiles = rmp_serde::from_slice(&rmp_serde::to_vec_named(&list).unwrap()).unwrap();
+        assert!(code.has_unchanged("same", &found) && !code.has_unchanged("other", &found));
+    }
 
     #[test]
     fn unchanged_code_files_are_left_out_of_the_results() {

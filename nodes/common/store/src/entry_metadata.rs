@@ -37,6 +37,8 @@ pub struct EntryMetadata {
     /// The permission bits.
     pub mode: u32,
     pub owner: u32,
+    /// The change time (`ctime`), in seconds and nanoseconds since the Unix epoch.
+    pub changed: (i64, i64),
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -75,6 +77,7 @@ impl From<&Metadata> for EntryMetadata {
             version: FileVersion::of(found),
             mode: found.mode() & 0o7777,
             owner: found.uid(),
+            changed: (found.ctime(), found.ctime_nsec()),
         }
     }
 }

@@ -198,6 +198,9 @@ pub(crate) struct AttemptRecord {
     /// The value of the job's `scratch` key.
     #[serde(default)]
     pub(crate) scratch: Vec<String>,
+    /// When the agent had made its last change to the attempt's files.
+    #[serde(default)]
+    pub(crate) prepared_at: Option<std::time::SystemTime>,
 }
 
 impl AttemptRecord {

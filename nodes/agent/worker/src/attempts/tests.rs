@@ -190,6 +190,7 @@ fn record(fence: u64) -> AttemptRecord {
         checkpoint_dir: None,
         has_code_files: false,
         stable_work: None,
+        prepared_at: None,
         scratch: Vec::new(),
         assignment: assignment(fence, OnDisconnect::Continue),
         outputs: vec![],

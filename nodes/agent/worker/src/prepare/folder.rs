@@ -4,6 +4,7 @@ use std::{
     io,
     path::{Path, PathBuf},
     sync::Arc,
+    time::SystemTime,
 };
 
 use rustix::process::{Resource, getrlimit};
@@ -123,6 +124,7 @@ impl Preparer {
         record.checkpoint_caveat = place.caveat;
         record.has_lent_directory = place.is_lent;
         record.stable_work = place.work;
+        record.prepared_at = Some(SystemTime::now());
         folder.write_record(&record).map_err(in_folder)?;
         tracing::debug!(directory = %folder.root().display(), environment = %chosen.name, "the attempt is prepared");
         Ok(Prepared { start: Arc::new(start), record: Arc::new(record) })

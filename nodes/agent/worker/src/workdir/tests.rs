@@ -16,9 +16,10 @@ fn scan_after(before: &str, command: &str, keep_bytes: u64) -> WorkdirScan {
     let tree = scan_folder(temp.path(), &ScanOptions::output(u64::MAX)).unwrap().tree;
     FileTimes::just_before_now(&tree).apply(&tree, temp.path()).unwrap();
     let code = CodeFiles::note(&tree, temp.path()).unwrap();
+    let prepared_at = Some(SystemTime::now());
     run(&format!("mkdir -p outputs logs runs/saved; {command}"));
     let scratch = vec!["data/unpacked".to_owned()];
-    WorkdirRules { code, checkpoint_dir: Some("runs/saved".to_owned()), keep_bytes, scratch }
+    WorkdirRules { code, prepared_at, checkpoint_dir: Some("runs/saved".to_owned()), keep_bytes, scratch }
         .scan(temp.path())
         .unwrap()
 }
@@ -38,6 +39,13 @@ fn only_what_the_command_has_changed_is_listed() {
     let changes = scan_after(code, command, 1);
     assert_eq!(list_paths(&changes), [".zarray", "clone", "clone/.git", "link", "new", "src", "src/a"]);
     assert_eq!(Vec::from_iter(changes.deleted), ["gone/", "old/", "old/c"]);
+}
+
+#[test]
+fn a_change_that_keeps_size_and_time_is_listed_but_a_new_link_or_owner_is_none() {
+    let code = "for name in a b c d e; do echo $name > $name; done";
+    let command = "cp -p b a; chmod +x c; ln d link; rm link; chown $(id -u) e; chmod o-r e";
+    assert_eq!(list_paths(&scan_after(code, command, 100)), ["a", "c"]);
 }
 
 #[test]

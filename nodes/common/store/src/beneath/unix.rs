@@ -86,6 +86,7 @@ pub(crate) fn inspect(folder: &OpenFolder, path: &OsStr) -> io::Result<EntryMeta
         },
         mode: stat.st_mode as u32 & 0o7777,
         owner: stat.st_uid,
+        changed: (stat.st_ctime as i64, stat.st_ctime_nsec as i64),
     })
 }
 

@@ -72,7 +72,7 @@ pub(crate) fn inspect(folder: &OpenFolder, path: &OsStr) -> io::Result<EntryMeta
         FoundKind::File
     };
     let version = FileVersion { inode: 0, size: found.len(), modified: (0, 0) };
-    Ok(EntryMetadata { kind, version, mode: 0, owner: 0 })
+    Ok(EntryMetadata { kind, version, mode: 0, owner: 0, changed: (0, 0) })
 }
 
 /// Returns the target of a link or junction as Linux spells it, or `None` if it is not Unicode.

@@ -142,7 +142,7 @@ impl FetchedCheckpoint {
 
         // The files of a session are only copied, so it does not matter what its programs do with them.
         if !ledger.record.is_session {
-            let rules = WorkdirRules::new(record, folder.read_code_files()?);
+            let rules = WorkdirRules::new(record, note_replaced_code(save, folder)?);
             ledger.working_copy = Some(Arc::new(WorkingCopy::new(rules)));
             // Two watches begin here. The first learns which files are the program's state. Nothing was restored into a
             // shared directory, so the use of its files is unknown.
@@ -401,6 +401,18 @@ fn restore_outside_links(
         }
     }
     Ok(())
+}
+
+/// Notes which code files the restored ones have replaced, and returns the new list. A new file may get the old one's inode.
+fn note_replaced_code(save: &CheckpointSave, folder: &AttemptFolder) -> io::Result<CodeFiles> {
+    let mut code = folder.read_code_files()?;
+    let restored = save.entries.iter().filter_map(|entry| entry.path.strip_prefix(WORKING_COPY));
+    let replaced: Vec<&str> = restored.filter(|path| code.contains(path)).collect();
+    if !replaced.is_empty() {
+        replaced.into_iter().for_each(|path| code.note_replaced(path));
+        folder.write_code_files(&code)?;
+    }
+    Ok(code)
 }
 
 /// Keeps the restored files of other instances out of this instance's results, where they could hide newer versions.
