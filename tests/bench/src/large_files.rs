@@ -1,6 +1,7 @@
 //! Each hop of a large file by the command line, beside `cp` and `openssl`. `BENCH_DATA_DIVISOR` makes the files smaller.
 
 pub(crate) mod checkpoint;
+pub(crate) mod sshd;
 
 use std::{fs, path::Path, time::Instant};
 
@@ -113,7 +114,7 @@ fn write_random(home: &TestHome, name: &str, mib: u64) -> Result<()> {
     .map(drop)
 }
 
-fn run(cluster: &TestCluster, name: &str, yaml: &str) -> Result<()> {
+pub(crate) fn run(cluster: &TestCluster, name: &str, yaml: &str) -> Result<()> {
     time_command(cluster, &["submit", &cluster.job(yaml)?, "--name", name, "--wait"]).map(drop)
 }
 
@@ -125,7 +126,7 @@ fn time_command(cluster: &TestCluster, arguments: &[&str]) -> Result<f64> {
 }
 
 /// The seconds that a script takes.
-fn shell(home: &TestHome, script: &str) -> Result<f64> {
+pub(crate) fn shell(home: &TestHome, script: &str) -> Result<f64> {
     let started = Instant::now();
     CommandResult::run(home.command(Path::new("sh")).args(["-c", script]))?.succeeded()?;
     Ok(started.elapsed().as_secs_f64())
@@ -135,7 +136,7 @@ fn seconds_since(marker: &Path) -> Result<f64> {
     Ok(marker.metadata()?.modified()?.elapsed()?.as_secs_f64())
 }
 
-fn median(values: impl Iterator<Item = f64>) -> f64 {
+pub(crate) fn median(values: impl Iterator<Item = f64>) -> f64 {
     percentile(&mut values.collect::<Vec<_>>(), 50)
 }
 

@@ -90,6 +90,7 @@ const MEASUREMENTS: &[(&str, Measure)] = &[
     ("tracking_api", tracking::api),
     ("tracking_beside_array", tracking::beside_array),
     ("small_files", small_files::measure),
+    ("small_download", small_files::download::measure),
     ("workdir", workdir::measure),
     ("large_hops", large_files::hops),
     ("large_scaling", large_files::measure_scaling),

@@ -1,5 +1,7 @@
 //! The time to submit a run whose code folder has 100,000 new small files.
 
+pub(crate) mod download;
+
 use std::{fs, time::Instant};
 
 use anyhow::Result;
