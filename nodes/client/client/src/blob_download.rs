@@ -1,5 +1,7 @@
 //! Downloads blobs. If a controller fails, the download continues from another one.
 
+mod batch;
+
 use crate::background_reader::{SILENCE_LIMIT, read_in_background};
 use crate::client::Client;
 use crate::error::ClientError;
@@ -11,20 +13,14 @@ use std::sync::Arc;
 use std::sync::mpsc::{Receiver, RecvTimeoutError};
 use std::time::{Duration, Instant};
 use tidegate_api::format_size;
-use tidegate_store::{Digest, DigestWriter, ResumableSource, StoreError};
+use tidegate_store::{BlobVisitor, Digest, DigestWriter, MaterializeError, ResumableSource, StoreError};
 use ureq::http::Method;
 
 /// How long a server may take to check a blob, and to fetch it from another one.
 const REPAIR_TIMEOUT: Duration = Duration::from_secs(3600);
 
-/// A source of blobs that downloads them from the server. The code that writes the blobs checks their digests.
-pub struct ServerBlobs<'a> {
-    pub client: &'a Client,
-    /// A callback that is called with the length of each received chunk, in bytes.
-    pub received: &'a dyn Fn(u64),
-}
-
-/// A source of blobs like [`ServerBlobs`] that several threads can use at once.
+/// A source of blobs that downloads them from the server, on any number of threads. The code that writes the blobs checks
+/// their digests.
 pub struct SharedServerBlobs<'a> {
     pub client: &'a Client,
     /// A callback that is called with the length of each received chunk, in bytes, on any of the threads.
@@ -47,19 +43,16 @@ impl SharedServerBlobs<'_> {
     }
 }
 
-impl ResumableSource for ServerBlobs<'_> {
-    fn read_from(&self, digest: &Digest, offset: u64) -> Result<Option<Box<dyn Read + '_>>, StoreError> {
-        read_blob(self.client, digest, offset, self.received)
-    }
-
-    fn report_damage(&self, digest: &Digest) -> Result<(), StoreError> {
-        have_repaired(self.client, digest)
-    }
-}
-
 impl ResumableSource for SharedServerBlobs<'_> {
     fn read_from(&self, digest: &Digest, offset: u64) -> Result<Option<Box<dyn Read + '_>>, StoreError> {
         read_blob(self.client, digest, offset, self.received)
+    }
+
+    fn read_batch(&self, digests: &[Digest], visit: &mut BlobVisitor<'_>) -> Result<(), MaterializeError> {
+        batch::read(self.client, digests, &mut |digest, bytes| {
+            (self.received)(bytes.len() as u64);
+            visit(digest, bytes)
+        })
     }
 
     fn report_damage(&self, digest: &Digest) -> Result<(), StoreError> {

@@ -45,7 +45,7 @@ mod trust;
 mod upload;
 mod websocket;
 
-pub use blob_download::{BlobDownload, ServerBlobs, SharedServerBlobs};
+pub use blob_download::{BlobDownload, SharedServerBlobs};
 pub use calls::{AuditSelection, NodeSelection, RunSelection, TrackedSelection};
 pub use choice::ClusterChoice;
 pub use client::Client;

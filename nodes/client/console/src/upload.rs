@@ -340,6 +340,16 @@ pub fn progress(doing: &'static str, total: u64) -> ProgressBar {
     }
 }
 
+/// Returns a bar for `total` steps that each take a request. It is shown only on a terminal, and not for a few steps.
+pub fn count_progress(doing: &'static str, total: usize) -> ProgressBar {
+    if total < 20 || !io::stderr().is_terminal() {
+        return ProgressBar::hidden();
+    }
+    let style =
+        ProgressStyle::with_template("{msg} {bar:30} {pos}/{len} {eta}").expect("the template is valid");
+    ProgressBar::new(total as u64).with_message(doing).with_style(style)
+}
+
 /// Warns of the entries of a download that this system cannot store as they are.
 pub fn warn_about_changes(missing: &MissingEntries<'_>) {
     const MAX_SHOWN: usize = 5;

@@ -159,7 +159,7 @@ pub use submit::submission::{
 };
 pub use submit::{
     BatchAnswer, BatchItem, BatchSubmit, BlobUpload, JobCopy, MissingBlobs, ResubmitRequest, SubmitAnswer,
-    SubmitRequest, UPLOAD_OFFSET_HEADER, VERIFY_HEADER,
+    SubmitRequest, UPLOAD_OFFSET_HEADER, VERIFY_HEADER, WantedBlobs,
 };
 pub use times::{Timestamp, format_wall};
 pub use tracking::experiment::{

@@ -126,6 +126,14 @@ pub struct MissingBlobs {
     pub digests: Vec<String>,
 }
 
+/// The blobs to download with one request.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+pub struct WantedBlobs {
+    /// Digests, each `sha256-` and 64 hexadecimal digits; at most 1,024.
+    pub digests: Vec<String>,
+}
+
 /// The header of a resumable upload that gives the byte offset in the blob at which the request's body starts.
 pub const UPLOAD_OFFSET_HEADER: &str = "upload-offset";
 /// The header that specifies when the server verifies a blob that it sends: `never` or `first`. By default, the server

@@ -80,7 +80,9 @@ pub use log_copies::LogCopies;
 pub use materialize::{BlobSource, FileMode, materialize};
 #[cfg(target_os = "linux")]
 pub use python_environment::{PythonEnvironment, UnknownPackages};
-pub use resume_download::{MissingEntries, ResumableSource};
+pub use resume_download::{
+    BlobVisitor, MAX_BATCH_BLOBS, MAX_BATCH_BYTES, MAX_BATCHED_BLOB_BYTES, MissingEntries, ResumableSource,
+};
 pub use scan::{
     BACKUP, CACHE, CREDENTIALS, CodePreview, CodeRules, DATA_FOLDER, DOWNLOAD, DOWNLOAD_MARKER, GitStatus,
     IgnoreRules, IgnoredPath, LargestFiles, OUTSIDE_LINK, OutsideLinks, RESULTS, ScanError, ScanOptions,

@@ -1,9 +1,10 @@
 //! Writes the missing files of a folder tree and resumes interrupted downloads. Incomplete files have a temporary name.
 
+mod batches;
 #[cfg(test)]
 mod tests;
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::fs::{self, File};
 use std::io::{self, Read, Seek};
 use std::path::{Path, PathBuf};
@@ -14,7 +15,15 @@ use crate::beneath::{self, OpenFolder, open_folder_at, open_root, split};
 use crate::hashing::BackgroundDigest;
 use crate::local_names::LocalPaths;
 use crate::tree::{FolderTree, TreeEntry, TreeKind};
-use crate::{Digest, LARGE_FILE_BYTES, MaterializeError, StoreError, hash_reader};
+use crate::{Digest, MaterializeError, StoreError, hash_reader};
+use batches::{Batch, ReceivedContent};
+pub use batches::{MAX_BATCH_BLOBS, MAX_BATCH_BYTES, MAX_BATCHED_BLOB_BYTES};
+
+/// Creating a file takes about as long as transferring this many bytes.
+const FILE_COST_BYTES: u64 = 32 << 10;
+
+/// A callback that gets the digest and the bytes of each blob of a batch.
+pub type BlobVisitor<'a> = dyn FnMut(Digest, &[u8]) -> Result<(), MaterializeError> + 'a;
 
 /// A source of blobs that can resume an interrupted download.
 pub trait ResumableSource {
@@ -24,6 +33,15 @@ pub trait ResumableSource {
     /// # Errors
     /// When the blob cannot be read.
     fn read_from(&self, digest: &Digest, offset: u64) -> Result<Option<Box<dyn Read + '_>>, StoreError>;
+
+    /// Reads several small blobs at once, and calls `visit` as each arrives. The source may leave out any of them, which
+    /// are then read with [`read_from`](Self::read_from). The caller verifies the digests.
+    ///
+    /// # Errors
+    /// When the source refuses the request, or `visit` fails.
+    fn read_batch(&self, _digests: &[Digest], _visit: &mut BlobVisitor<'_>) -> Result<(), MaterializeError> {
+        Ok(())
+    }
 
     /// Reports that the blob `digest` has arrived damaged, so that the source can replace its copy before it is read
     /// again.
@@ -54,7 +72,8 @@ impl<'a> MissingEntries<'a> {
         Self::compare(tree, dest, false)
     }
 
-    /// Compares like [`Self::of`]. With `may_replace`, a file or link that differs counts as missing too.
+    /// Compares like [`Self::of`]. With `may_replace`, a file or link that differs counts as missing too, as does a program
+    /// that may not be executed.
     ///
     /// # Errors
     /// [`MaterializeError::Exists`] for the first entry that cannot be replaced. A directory never is, nor replaces a file.
@@ -111,43 +130,65 @@ impl<'a> MissingEntries<'a> {
     /// final name, and the next call resumes.
     ///
     /// # Errors
-    /// When content is missing or damaged, or cannot be written.
-    pub fn write(&self, source: &dyn ResumableSource) -> Result<(), MaterializeError> {
+    /// When content is missing or damaged, or cannot be written. Content that is missing does not stop the other files.
+    pub fn write(&self, source: &(dyn ResumableSource + Sync)) -> Result<(), MaterializeError> {
         let root = self.create_root()?;
-        self.entries
-            .iter()
-            .try_for_each(|entry| EntryTarget::of(self, &root, &entry.path)?.write(&entry.kind, source))
+        let (files, others): (Vec<&TreeEntry>, Vec<&TreeEntry>) =
+            self.entries.iter().partition(|entry| matches!(entry.kind, TreeKind::File { .. }));
+        others.iter().try_for_each(|entry| self.write_entry(&root, entry, source))?;
+
+        let cost = self.bytes().saturating_add(FILE_COST_BYTES * files.len() as u64);
+        let batches = batches::divide(&files);
+        let mut lost = map_files(&batches, cost, &|batch| self.write_batch(&root, batch, source))?.concat();
+        lost.sort();
+        if lost.is_empty() { Ok(()) } else { Err(MaterializeError::Lost(lost)) }
     }
 
-    /// Writes the missing entries like [`Self::write`], but fetches and hashes large files on several cores.
-    ///
-    /// # Errors
-    /// The same as those of [`Self::write`], but content that is missing does not stop the other files.
-    pub fn write_in_parallel(&self, source: &(dyn ResumableSource + Sync)) -> Result<(), MaterializeError> {
-        let root = self.create_root()?;
-        let lost = std::sync::Mutex::new(Vec::new());
-        let write =
-            |entry: &TreeEntry| match EntryTarget::of(self, &root, &entry.path)?.write(&entry.kind, source) {
-                Err(MaterializeError::Missing { path, .. }) => {
-                    tidegate_os::locked(&lost).push(path);
-                    Ok(())
+    /// Writes the files of `batch`, and returns the paths of those whose content the source does not have.
+    fn write_batch(
+        &self,
+        root: &OpenFolder,
+        batch: &Batch<'_>,
+        source: &dyn ResumableSource,
+    ) -> Result<Vec<PathBuf>, MaterializeError> {
+        let mut waiting = batch.clone();
+
+        // A response may break off, so ask for the rest for as long as that brings something.
+        while waiting.len() > 1 {
+            let digests: Vec<Digest> = waiting.keys().copied().collect();
+            source.read_batch(&digests, &mut |digest, bytes| {
+                let Some(files) = waiting.get(&digest) else { return Ok(()) };
+                let content = ReceivedContent(bytes);
+                match files.iter().try_for_each(|file| self.write_entry(root, file, &content)) {
+                    Ok(()) => drop(waiting.remove(&digest)),
+                    Err(MaterializeError::Damaged { .. }) => {}
+                    Err(error) => return Err(error),
                 }
-                written => written,
-            };
-        // Files with the same content may share a temporary name, so one thread writes them all.
-        let mut large: BTreeMap<Digest, Vec<&TreeEntry>> = BTreeMap::new();
-        for entry in &self.entries {
-            match entry.kind {
-                TreeKind::File { digest, size, .. } if size >= LARGE_FILE_BYTES => {
-                    large.entry(digest).or_default().push(entry)
-                }
-                _ => write(entry)?,
+                Ok(())
+            })?;
+            if waiting.len() == digests.len() {
+                break;
             }
         }
-        let large: Vec<_> = large.into_values().collect();
-        map_files(&large, self.bytes(), &|equal| equal.iter().copied().try_for_each(write))?;
-        let lost = std::mem::take(&mut *tidegate_os::locked(&lost));
-        if lost.is_empty() { Ok(()) } else { Err(MaterializeError::Lost(lost)) }
+
+        // Only a request for a single blob resumes it, has it repaired, or shows that it is lost.
+        let mut lost = Vec::new();
+        for file in waiting.values().flatten() {
+            match self.write_entry(root, file, source) {
+                Err(MaterializeError::Missing { path, .. }) => lost.push(path),
+                written => written?,
+            }
+        }
+        Ok(lost)
+    }
+
+    fn write_entry(
+        &self,
+        root: &OpenFolder,
+        entry: &TreeEntry,
+        source: &dyn ResumableSource,
+    ) -> Result<(), MaterializeError> {
+        EntryTarget::of(self, root, &entry.path)?.write(&entry.kind, source)
     }
 
     fn create_root(&self) -> Result<OpenFolder, StoreError> {
@@ -185,8 +226,9 @@ fn inspect_entry(
     let same = match &entry.kind {
         TreeKind::Dir => found.is_dir(),
         TreeKind::Symlink { target } => beneath::is_link_to(&path, target).map_err(io)?,
-        TreeKind::File { digest, size, .. } => {
+        TreeKind::File { digest, size, executable } => {
             found.is_file()
+                && !(may_replace && *executable && !is_executable(&found))
                 && found.len() == *size
                 && File::open(&path).and_then(|mut file| hash_reader(&mut file)).map_err(io)?.0 == *digest
         }
@@ -198,6 +240,17 @@ fn inspect_entry(
     } else {
         Err(MaterializeError::Exists(path))
     }
+}
+
+#[cfg(unix)]
+fn is_executable(found: &fs::Metadata) -> bool {
+    crate::EntryMetadata::from(found).is_executable()
+}
+
+/// Windows needs no permission to execute a file.
+#[cfg(windows)]
+fn is_executable(_: &fs::Metadata) -> bool {
+    true
 }
 
 /// The destination of a tree entry: its folder, opened without following links, and its name.

@@ -23,7 +23,7 @@ pub(crate) const DESCRIPTION: &str = "A unique key of 1 to 255 visible ASCII cha
 /// The description of the header for requests that ignore it.
 pub(crate) const IGNORED: &str = "Accepted and ignored: the request does the same when it is sent again";
 /// The paths of requests that are idempotent by themselves, and so ignore the key.
-pub(crate) const IGNORED_BY: [&str; 41] = [
+pub(crate) const IGNORED_BY: [&str; 42] = [
     "/api/v1/providers/{name}/delete-vms",
     "/api/v1/authority/end-renewal",
     "/api/v1/authority/renew",
@@ -32,6 +32,7 @@ pub(crate) const IGNORED_BY: [&str; 41] = [
     "/api/v1/blobs/{digest}",
     "/api/v1/blobs/{digest}/upload",
     "/api/v1/blobs:missing",
+    "/api/v1/blobs:read",
     "/api/v1/certificates",
     "/api/v1/controllers/{id}/lead",
     "/api/v1/data-files",

@@ -179,7 +179,8 @@ impl RelayedRequest<'_> {
 
     async fn respond(&self, body: Payload) -> ControllerReply {
         let controller = &self.app.controller;
-        if self.is_change() && controller.leadership().borrow().leading {
+        // A read that is sent with POST must also see the latest users and roles.
+        if controller.leadership().borrow().leading && !self.request.only_reads() {
             return self.routes.reply(self.request, body).await;
         }
         match controller.catch_up().await {

@@ -69,7 +69,7 @@ fn by_role() -> Vec<Route> {
         ],
         Anywhere(Reader) => [
             status::status, sizes::list, controllers::list, workspaces::list, quotas::list,
-            blobs::get, blobs::head, nodes::show, providers::list_sizes,
+            blobs::get, blobs::head, blobs::read, nodes::show, providers::list_sizes,
         ],
         Anywhere(Contributor) => [submit::submit_run, runs::submission::submit_at_once, batch::submit_batch, dry_run::dry_run],
         Anywhere(Contributor) => [blobs::missing, blobs::put, blobs::upload, folders::upload],

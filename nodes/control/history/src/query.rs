@@ -162,6 +162,23 @@ impl RunHistory {
         })?)
     }
 
+    /// Lists up to `limit` elements of `run`, from `from` on, that have had an attempt or have a checkpoint.
+    ///
+    /// # Errors
+    /// When the database cannot be read.
+    pub fn list_attempted_elements(
+        &self,
+        run: RunId,
+        from: u32,
+        limit: usize,
+    ) -> Result<Vec<u32>, HistoryError> {
+        let query = "SELECT element FROM attempts WHERE run = ?1 AND element >= ?2 \
+            UNION SELECT element FROM checkpoints WHERE run = ?1 AND element >= ?2 ORDER BY element";
+        Ok(self.inner.readers.read(|db| {
+            db.prepare_cached(query)?.query_map((run.0, from), |row| row.get(0))?.take(limit).collect()
+        })?)
+    }
+
     /// Returns, for each element of `run`, its last attempt with `number`, or its accepted attempt if `number` is
     /// `None`. The result is sorted by element.
     ///

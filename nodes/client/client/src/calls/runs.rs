@@ -180,6 +180,23 @@ impl Client {
         self.get(&format!("/runs/{}", segment(name)), &of_element(element))
     }
 
+    /// Lists the elements of a run that may have a log or files.
+    pub fn attempted_elements(&self, name: &str) -> Result<Vec<u32>, ClientError> {
+        let path = format!("/runs/{}/elements", segment(name));
+        let mut elements = Vec::new();
+        let mut cursor = None;
+        loop {
+            let mut query = present([("cursor", cursor)]);
+            query.extend([("attempted", "true".to_owned()), ("limit", "1000".to_owned())]);
+            let page: Page<ElementView> = self.get(&path, &query)?;
+            elements.extend(page.items.iter().map(|item| item.element));
+            cursor = page.next_cursor;
+            if cursor.is_none() {
+                return Ok(elements);
+            }
+        }
+    }
+
     pub fn elements(
         &self,
         name: &str,

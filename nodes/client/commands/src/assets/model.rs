@@ -336,7 +336,7 @@ fn download(
     tidegate_console::upload::warn_about_changes(&missing);
     let bar = progress("downloading", missing.bytes());
     missing
-        .write_in_parallel(&SharedServerBlobs { client, received: &|bytes| bar.inc(bytes) })
+        .write(&SharedServerBlobs { client, received: &|bytes| bar.inc(bytes) })
         .map_err(anyhow::Error::from)?;
     bar.finish_and_clear();
     note(format_args!("{what}: {}, {}", count(tree.files().count(), "file"), size(tree.total_bytes())));

@@ -27,6 +27,7 @@ use tidegate_console::output::{OutputFormat, note};
 use tidegate_console::run_files::fetch_best_trial;
 use tidegate_console::run_names::{is_own, is_unknown_run};
 use tidegate_console::table::size;
+use tidegate_console::upload::count_progress;
 use tidegate_spec::{ArrayIndices, PipelineDocument, SHARDS};
 use tidegate_store::DOWNLOAD_MARKER;
 
@@ -229,7 +230,9 @@ impl RunDownloadArgs {
             )?);
             of_each = OutputSelection::Nothing;
         }
-        for (element, place) in self.list_targets(client, run, folder)? {
+        let targets = self.list_targets(client, run, folder)?;
+        let bar = count_progress("finding the files of elements", targets.len());
+        for (element, place) in bar.wrap_iter(targets.into_iter()) {
             if let Some(run) = tracked_runs.get(&element).or(tracked_runs.get(&None)) {
                 found.extend(DownloadOutput::list_logged(client, run, &place)?);
             }
@@ -239,6 +242,7 @@ impl RunDownloadArgs {
             let outputs = ElementOutputs { wanted: of_each, selected, view, place: &place };
             found.extend(self.arrange(client, run, outputs, plan)?);
         }
+        bar.finish_and_clear();
         if let Some(name) = &self.output_name
             && found.is_empty()
         {
@@ -318,7 +322,7 @@ impl RunDownloadArgs {
         }
         let indices = ArrayIndices::of_job(&run.job);
         let place = |element| (Some(element), folder.join(indices.index(element).to_string()));
-        Ok((0..run.summary.count).map(place).collect())
+        Ok(client.attempted_elements(&run.summary.name)?.into_iter().map(place).collect())
     }
 
     /// Reports the downloaded outputs on standard error.

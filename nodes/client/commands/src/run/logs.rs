@@ -3,13 +3,14 @@
 use clap::{Args, ValueEnum};
 use tidegate_api::ChildView;
 use tidegate_client::{Client, LogAttempts, RunOutputStream};
-use tidegate_console::array_index::{fetch_indices, resolve_element};
+use tidegate_console::array_index::resolve_element;
 use tidegate_console::error::CliError;
 use tidegate_console::follow::steps;
 use tidegate_console::interrupt;
 use tidegate_console::log::{self, LogTarget};
-use tidegate_console::output::OutputFormat;
+use tidegate_console::output::{OutputFormat, note};
 use tidegate_console::reader_watch::exit_with_reader;
+use tidegate_spec::ArrayIndices;
 
 #[derive(Debug, Args)]
 pub(crate) struct RunLogsArgs {
@@ -80,16 +81,34 @@ impl RunLogsArgs {
             return self.print_steps(client, target);
         }
         if self.all {
-            let mut elements = 0..client.run_status(&self.name)?.count;
-            let indices = fetch_indices(client, &self.name)?;
-            return elements.try_for_each(|element| {
-                let label = self.prefix.then(|| indices.index(element).to_string());
-                self.print(client, LogTarget { element: Some(element), label: label.as_deref(), ..target })
-            });
+            return self.print_all(client, target);
         }
         let target = self.rank.map_or(Ok(target), |rank| log::resolve_rank_log(client, target, rank))?;
         log::note_other_logs(client, target)?;
         self.print(client, target)
+    }
+
+    fn print_all(&self, client: &Client, target: LogTarget<'_>) -> Result<(), CliError> {
+        let run = client.run(&self.name, None)?;
+        let count = run.summary.count;
+        let may_wait = self.follow && !run.summary.state.is_over();
+        let elements = if may_wait || count == 1 || run.gang.is_some() {
+            (0..count).collect()
+        } else {
+            client.attempted_elements(&self.name)?
+        };
+        if elements.len() < count as usize {
+            note(format_args!(
+                "{} of {count} elements have started, and the others have no log",
+                elements.len()
+            ));
+        }
+
+        let indices = ArrayIndices::of_job(&run.job);
+        elements.into_iter().try_for_each(|element| {
+            let label = self.prefix.then(|| indices.index(element).to_string());
+            self.print(client, LogTarget { element: Some(element), label: label.as_deref(), ..target })
+        })
     }
 
     /// Prints the logs of a pipeline's steps, since a pipeline has no log of its own.

@@ -121,3 +121,86 @@ fn an_existing_file_is_refused_before_anything_is_written() {
     let file = temp.path().join("out/model");
     assert!(matches!(MissingEntries::of(&tree, &file), Err(MaterializeError::Exists(path)) if path == file));
 }
+
+/// A source whose batches break off after `batch_length` blobs, and bring wrong bytes for `garbled`.
+#[derive(Default)]
+struct BatchedSource {
+    blobs: std::collections::BTreeMap<Digest, Vec<u8>>,
+    batch_length: usize,
+    garbled: Option<Digest>,
+    batches: AtomicU64,
+    singles: AtomicU64,
+}
+
+impl BatchedSource {
+    /// Returns a source of `contents`, and a tree with a file for each that is named by its position.
+    fn of(contents: &[Vec<u8>]) -> (BatchedSource, FolderTree) {
+        let files = contents.iter().enumerate().map(|(number, content)| TreeEntry {
+            path: number.to_string(),
+            kind: TreeKind::File {
+                digest: Digest::of(content),
+                size: content.len() as u64,
+                executable: false,
+            },
+        });
+        let blobs = contents.iter().map(|content| (Digest::of(content), content.clone())).collect();
+        let source = BatchedSource { blobs, batch_length: usize::MAX, ..BatchedSource::default() };
+        (source, FolderTree::new(files.collect()).unwrap())
+    }
+}
+
+impl ResumableSource for BatchedSource {
+    fn read_from(&self, digest: &Digest, offset: u64) -> Result<Option<Box<dyn Read + '_>>, StoreError> {
+        self.singles.fetch_add(1, Relaxed);
+        Ok(self.blobs.get(digest).map(|bytes| Box::new(&bytes[offset as usize..]) as Box<dyn Read>))
+    }
+
+    fn read_batch(&self, digests: &[Digest], visit: &mut BlobVisitor<'_>) -> Result<(), MaterializeError> {
+        self.batches.fetch_add(1, Relaxed);
+        let found: Vec<_> = digests.iter().filter_map(|digest| self.blobs.get_key_value(digest)).collect();
+        let bytes: usize = found.iter().map(|(_, bytes)| bytes.len()).sum();
+        assert!(digests.len() <= MAX_BATCH_BLOBS && bytes as u64 <= MAX_BATCH_BYTES);
+
+        visit(Digest::of(b"unwanted"), b"unwanted")?;
+        found.into_iter().take(self.batch_length).try_for_each(|(digest, bytes)| {
+            visit(*digest, if self.garbled == Some(*digest) { b"wrong" } else { bytes })
+        })
+    }
+}
+
+#[test]
+fn small_files_arrive_in_batches_and_large_ones_alone() {
+    let temp = TempDir::new().unwrap();
+    let mut contents: Vec<Vec<u8>> =
+        (0..2500).map(|number| (number % 2000).to_string().into_bytes()).collect();
+    contents.extend((0..9).map(|byte| vec![byte; 1 << 20]));
+    contents.extend([vec![0; (1 << 20) + 1], Vec::new()]);
+    let (source, tree) = BatchedSource::of(&contents);
+
+    MissingEntries::of(&tree, temp.path()).unwrap().write(&source).unwrap();
+    for (number, content) in contents.iter().enumerate() {
+        assert!(fs::read(temp.path().join(number.to_string())).unwrap() == *content, "{number}");
+    }
+    assert_eq!(fs::read_dir(temp.path()).unwrap().count(), contents.len());
+    assert!(source.batches.load(Relaxed) <= 4);
+    assert_eq!(source.singles.load(Relaxed), 1);
+}
+
+#[test]
+fn a_broken_batch_continues_and_only_its_lost_file_is_reported() {
+    let temp = TempDir::new().unwrap();
+    let contents: Vec<Vec<u8>> = (0..100).map(|number| format!("{number:05}").into_bytes()).collect();
+    let (mut source, tree) = BatchedSource::of(&contents);
+    source.batch_length = 30;
+    source.garbled = Some(Digest::of(&contents[3]));
+    source.blobs.remove(&Digest::of(&contents[7]));
+
+    let written = MissingEntries::of(&tree, temp.path()).unwrap().write(&source);
+    assert!(
+        matches!(&written, Err(MaterializeError::Lost(paths)) if *paths == [temp.path().join("7")]),
+        "{written:?}"
+    );
+    assert_eq!(fs::read(temp.path().join("3")).unwrap(), contents[3]);
+    assert_eq!(fs::read_dir(temp.path()).unwrap().count(), 99);
+    assert_eq!(source.singles.load(Relaxed), 2);
+}

@@ -59,7 +59,9 @@ fn is_for_every_run(route: &Route) -> bool {
         "POST" if ["/home:checkout", "/job-numbers", "/runs:independent", "/values:seal"].contains(&path) => {
             true
         }
-        "POST" => ["/runs", "/blobs:missing", "/blobs/{digest}/upload", "/folders"].contains(&path),
+        "POST" => {
+            ["/runs", "/blobs:missing", "/blobs:read", "/blobs/{digest}/upload", "/folders"].contains(&path)
+        }
         "PUT" => path == "/blobs/{digest}",
         _ => false,
     }

@@ -85,7 +85,7 @@ impl LocalRoutes {
         if !leading && !as_follower {
             return ControllerReply::TryNextLeader(Refusal::NotLeader.into());
         }
-        if !idempotency_key::is_change(&request.method) {
+        if request.only_reads() {
             match timeout(READ_TIMEOUT, self.app.controller.readable()).await {
                 Ok(Ok(())) => {}
                 Ok(Err(stopping)) => {

@@ -7,6 +7,37 @@ use serde_json::{Value, json};
 use tidegate_store::{Digest, FolderTree, TreeEntry, TreeKind};
 
 #[test]
+fn a_batch_of_blobs_has_limits_and_lacks_damaged_ones() {
+    let server = TestGateway::start();
+    let store = server.controller().blobs().local().clone();
+    let read = |digests: &[Digest]| -> Vec<Digest> {
+        let names: Vec<String> = digests.iter().map(Digest::to_string).collect();
+        let response = server.post("/blobs:read", &json!({"digests": names}));
+        assert_eq!(response.status, 200, "{response:?}");
+        let mut archive = tar::Archive::new(response.bytes.as_slice());
+        let check = |mut entry: tar::Entry<'_, &[u8]>| {
+            let (digest, _) = tidegate_store::hash_reader(&mut entry).unwrap();
+            assert_eq!(entry.path_bytes(), digest.to_string().as_bytes());
+            digest
+        };
+        archive.entries().unwrap().map(Result::unwrap).map(check).collect()
+    };
+
+    let [small, medium, damaged, large] =
+        [5, 100_000, 100_001, (1 << 20) + 1].map(|size| store.put(vec![b'x'; size]).unwrap());
+    let place = store.file_of(&damaged).unwrap();
+    std::fs::remove_file(&place).unwrap();
+    std::fs::write(&place, vec![b'y'; 100_001]).unwrap();
+    assert_eq!(read(&[small, large, small, damaged, Digest::of(b"absent"), medium]), [small, medium]);
+
+    let nine: Vec<Digest> = (0..9).map(|byte| store.put(vec![byte; 1 << 20]).unwrap()).collect();
+    assert_eq!(read(&nine), nine[..8]);
+    let many = json!({"digests": vec![small.to_string(); 1025]});
+    assert_eq!(server.post("/blobs:read", &many).problem(), "too-large");
+    assert_eq!(server.post("/blobs:read", &json!({"digests": ["../x"]})).problem(), "bad-request");
+}
+
+#[test]
 fn blobs_are_stored_by_their_digests() {
     let server = TestGateway::start();
     let large: Vec<u8> = (0..1_000_000_u32).map(|at| (at % 251) as u8).collect();

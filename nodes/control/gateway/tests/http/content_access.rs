@@ -34,6 +34,8 @@ impl ContentUser<'_> {
         assert!(get == head && [200, 404].contains(&get), "{get} {head}");
         let (_, missing) = self.send("POST /api/v1/blobs:missing", &json!({"digests": [digest]}).to_string());
         assert!(get == 200 || missing.contains(&digest), "{missing}");
+        let (_, batch) = self.send("POST /api/v1/blobs:read", &json!({"digests": [digest]}).to_string());
+        assert!(get == 200 || !batch.contains(&digest), "{batch}");
         get == 200
     }
 
@@ -105,6 +107,28 @@ fn knowing_a_digest_gives_no_access_to_content_of_another_workspace() {
     assert!(!bob.reads("data") && !abe.reads("data"));
     assert_eq!(server.put("/environments/built?workspace=a", &definition).status, 201);
     assert!(abe.reads("data") && !bob.reads("data"), "an environment names it");
+}
+
+#[test]
+fn a_batch_has_only_what_its_caller_may_read() {
+    let server = TestGateway::start();
+    let tokens = with_pools(&server);
+    let reader = create(&server, "rea", "reader", &["a"]);
+    let [ann, bob, rea] = [&tokens[0], &tokens[2], &reader].map(|token| ContentUser(&server, token));
+    let contents = ["of ann alone", "of workspace a", "of workspace b", "not stored"];
+    assert_eq!(ann.upload(contents[0], ""), 201);
+    assert_eq!(ann.upload(contents[1], "?workspace=a"), 201);
+    assert_eq!(bob.upload(contents[2], "?workspace=b"), 201);
+
+    let wanted = json!({"digests": contents.map(|content| Digest::of(content.as_bytes()).to_string())});
+    let read = |user: ContentUser<'_>| {
+        let (status, batch) = user.send("POST /api/v1/blobs:read", &wanted.to_string());
+        assert_eq!(status, 200, "{batch}");
+        contents.map(|content| batch.contains(content))
+    };
+    assert_eq!(read(ann), [true, true, false, false]);
+    assert_eq!(read(rea), [false, true, false, false]);
+    assert_eq!(read(bob), [false, false, true, false]);
 }
 
 #[test]

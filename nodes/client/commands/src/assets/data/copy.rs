@@ -99,7 +99,7 @@ fn download(from: &str, to: &str, client: &Client) -> Result<DataCopied, CliErro
         tidegate_console::upload::warn_about_changes(&missing);
         let bar = progress("downloading", missing.bytes());
         missing
-            .write_in_parallel(&SharedServerBlobs { client, received: &|bytes| bar.inc(bytes) })
+            .write(&SharedServerBlobs { client, received: &|bytes| bar.inc(bytes) })
             .map_err(anyhow::Error::from)?;
         bar.finish_and_clear();
         return Ok(done);

@@ -62,7 +62,7 @@ impl SubmittedFiles {
     }
 }
 
-fn hash_file(path: &Path) -> io::Result<Digest> {
+pub(super) fn hash_file(path: &Path) -> io::Result<Digest> {
     Ok(hash_reader(&mut File::open(path)?)?.0)
 }
 

@@ -15,8 +15,8 @@ use tidegate_console::run_files::starting::fetch_tree;
 use tidegate_console::table::cut;
 use tidegate_store::checkpoint::{CheckpointRecord, CheckpointSave, OTHER_RUN};
 use tidegate_store::{
-    DOWNLOAD_MARKER, Digest, FileTimes, FolderTree, LocalPaths, MAX_TREE_BYTES, ResumableSource, StoreError,
-    is_backup_name, is_placeholder,
+    BlobVisitor, DOWNLOAD_MARKER, Digest, FileTimes, FolderTree, LocalPaths, MAX_TREE_BYTES,
+    MaterializeError, ResumableSource, StoreError, is_backup_name, is_placeholder,
 };
 
 /// What a download is to write and remove.
@@ -186,6 +186,12 @@ impl ResumableSource for OutputContents<'_> {
             return self.blobs.read_from(digest, offset);
         };
         self.blobs.read_data_file(&self.files.store, object, offset).map(Some)
+    }
+
+    fn read_batch(&self, digests: &[Digest], visit: &mut BlobVisitor<'_>) -> Result<(), MaterializeError> {
+        let mut stored = digests.to_vec();
+        stored.retain(|digest| !self.files.objects.contains_key(digest));
+        if stored.is_empty() { Ok(()) } else { self.blobs.read_batch(&stored, visit) }
     }
 
     fn report_damage(&self, digest: &Digest) -> Result<(), StoreError> {

@@ -1,6 +1,6 @@
 //! Compares a download with the local files, reports what will change, and writes it.
 
-use super::local_files::{SubmittedFiles, back_up, find_deleted};
+use super::local_files::{SubmittedFiles, back_up, find_deleted, hash_file};
 use super::outputs::{
     DownloadOutput, DownloadPlan, OutputContents, OutputFiles, fetch_files, note_leftovers,
 };
@@ -17,7 +17,7 @@ use tidegate_console::printable::one_line;
 use tidegate_console::run_files::StartingFiles;
 use tidegate_console::run_files::brought_home::{BroughtHome, find_program};
 use tidegate_console::run_files::rivals::is_save;
-use tidegate_console::upload::{first_few, progress, warn_about_changes};
+use tidegate_console::upload::{count_progress, first_few, progress, warn_about_changes};
 use tidegate_store::{FolderTree, MaterializeError, MissingEntries, TreeKind};
 use tidegate_types::action::quoted_path;
 
@@ -43,8 +43,7 @@ impl RunDownloadArgs {
         folder: &Path,
         run: Option<&RunDetails>,
     ) -> Result<(), CliError> {
-        let trees = plan.outputs.iter_mut().map(|found| fetch_files(client, found, self.file.as_deref()));
-        let mut trees = trees.collect::<Result<Vec<_>, _>>()?;
+        let mut trees = self.fetch_trees(client, &mut plan.outputs)?;
         let started = match run {
             Some(run) if self.update => StartingFiles::fetch(client, &run.job),
             _ => StartingFiles::unknown(),
@@ -100,6 +99,19 @@ impl RunDownloadArgs {
             }
         }
         Ok(())
+    }
+
+    fn fetch_trees(
+        &self,
+        client: &Client,
+        found: &mut [DownloadOutput],
+    ) -> Result<Vec<OutputFiles>, CliError> {
+        let bar = count_progress("listing outputs", found.len());
+        let trees =
+            bar.wrap_iter(found.iter_mut()).map(|found| fetch_files(client, found, self.file.as_deref()));
+        let trees = trees.collect();
+        bar.finish_and_clear();
+        trees
     }
 
     fn compare<'a>(
@@ -252,14 +264,17 @@ fn write_files(
 ) -> anyhow::Result<()> {
     let bar = progress("downloading", missing.iter().map(MissingEntries::bytes).sum());
     let blobs = SharedServerBlobs { client, received: &|bytes| bar.inc(bytes) };
+    // Many outputs take long even if they are too small for the first bar.
+    let outputs = count_progress("downloading outputs", if bar.is_hidden() { missing.len() } else { 0 });
     let mut lost = Vec::new();
-    for (missing, files) in missing.iter().zip(trees) {
-        match missing.write_in_parallel(&OutputContents { files, blobs: &blobs }) {
+    for (missing, files) in outputs.wrap_iter(missing.iter().zip(trees)) {
+        match missing.write(&OutputContents { files, blobs: &blobs }) {
             Err(MaterializeError::Lost(paths)) => lost.extend(paths),
             written => written?,
         }
     }
     bar.finish_and_clear();
+    outputs.finish_and_clear();
     if !lost.is_empty() {
         return Err(MaterializeError::Lost(lost).into());
     }
@@ -283,8 +298,12 @@ fn keep_edited_code(
     {
         let mut entries = Vec::from(std::mem::take(&mut files.tree));
         entries.retain(|entry| match entry.kind {
-            TreeKind::File { digest, .. } => {
+            TreeKind::File { digest, executable, .. } => {
+                // A file without a later edit may still have to become executable.
+                let is_unedited =
+                    || hash_file(&submitted.folder.join(&entry.path)).is_ok_and(|own| own == digest);
                 !(submitted.started.is_as_in_code(&entry.path, digest) && known.has_own_file(&entry.path))
+                    || (executable && is_unedited())
             }
             TreeKind::Dir | TreeKind::Symlink { .. } => true,
         });

@@ -12,8 +12,10 @@ use actix_web::{HttpRequest, HttpResponse, get, head, post, put, web};
 use std::collections::HashSet;
 use std::str::FromStr;
 use tidegate_admission::shares::budgets;
-use tidegate_api::{BlobUpload, MissingBlobs, UPLOAD_OFFSET_HEADER, VERIFY_HEADER};
-use tidegate_store::{BlobPart, Digest};
+use tidegate_api::{BlobUpload, MissingBlobs, UPLOAD_OFFSET_HEADER, VERIFY_HEADER, WantedBlobs};
+use tidegate_store::{
+    BlobPart, BlobStore, Digest, MAX_BATCH_BLOBS, MAX_BATCH_BYTES, MAX_BATCHED_BLOB_BYTES, StoreError,
+};
 
 /// Largest number of digests in one request.
 const MAX_DIGESTS: usize = 4096;
@@ -189,6 +191,73 @@ pub(crate) async fn get(
         .content_type("application/octet-stream")
         .no_chunking(length)
         .streaming(body))
+}
+
+/// Returns several small blobs as a tar file, in which each is named by its digest.
+///
+/// The file has up to 8 MiB of blobs, each of at most 1 MiB, in any order. It lacks those that do not fit, and those of
+/// which this controller has no intact copy. Content of other workspaces counts as not stored. `GET /blobs/{digest}` returns
+/// a blob that was left out, or the reason why there is none.
+#[utoipa::path(operation_id = "read_blobs", tag = "blobs", request_body = WantedBlobs, responses(
+    (status = 200, description = "A tar file with some or all of the blobs.", body = crate::routes::parameters::Bytes, content_type = "application/octet-stream"),
+))]
+#[post("/api/v1/blobs:read")]
+pub(crate) async fn read(app: web::Data<App>, caller: Caller, wanted: JsonBody<WantedBlobs>) -> ApiResult {
+    if wanted.digests.len() > MAX_BATCH_BLOBS {
+        let detail = format!("a request has at most {MAX_BATCH_BLOBS} digests; send several requests");
+        return Err(problem::too_large(detail).at("digests"));
+    }
+    let mut digests: Vec<Digest> =
+        wanted.digests.iter().map(|text| digest(text)).collect::<Result<_, _>>()?;
+
+    let mut skipped = app.admission.find_unreadable(caller.user(), &digests).await?;
+    // This also drops repetitions.
+    digests.retain(|digest| skipped.insert(*digest));
+
+    let blobs = app.controller.blobs().local().clone();
+    let archive = run_blocking(move || pack(read_fitting(&blobs, &digests)?)).await?;
+    Ok(HttpResponse::Ok().content_type("application/octet-stream").body(archive))
+}
+
+/// Reads as many of the intact blobs among `digests` as fit into a batch.
+fn read_fitting(blobs: &BlobStore, digests: &[Digest]) -> Result<Vec<(Digest, Vec<u8>)>, StoreError> {
+    let mut found = Vec::new();
+    let mut space = MAX_BATCH_BYTES;
+    let mut reserve = |size: u64| {
+        let fits = size <= space.min(MAX_BATCHED_BLOB_BYTES);
+        space -= if fits { size } else { 0 };
+        fits
+    };
+
+    let mut small = HashSet::new();
+    blobs.visit_small(digests, &mut |digest, bytes| {
+        small.insert(digest);
+        if reserve(bytes.len() as u64) {
+            found.push((digest, bytes.to_vec()));
+        }
+    })?;
+
+    for digest in digests.iter().filter(|digest| !small.contains(digest)) {
+        if blobs.len(digest)?.is_some_and(&mut reserve) {
+            match blobs.get(digest) {
+                // The request for this blob alone repairs it, or names the damage.
+                Err(StoreError::Damaged { .. }) => {}
+                bytes => found.extend(bytes?.map(|bytes| (*digest, bytes))),
+            }
+        }
+    }
+    Ok(found)
+}
+
+fn pack(blobs: Vec<(Digest, Vec<u8>)>) -> ApiResult<Vec<u8>> {
+    let mut archive = tar::Builder::new(Vec::new());
+    for (digest, bytes) in blobs {
+        let mut header = tar::Header::new_gnu();
+        header.set_mode(0o644);
+        header.set_size(bytes.len() as u64);
+        archive.append_data(&mut header, digest.to_string(), bytes.as_slice()).map_err(problem::internal)?;
+    }
+    archive.into_inner().map_err(problem::internal)
 }
 
 /// Returns whether a blob is stored, and its size.

@@ -2,7 +2,7 @@
 
 use crate::app::App;
 use crate::history_view::{self, HistoryAttempt};
-use crate::live_view::LiveRun;
+use crate::live_view::{self, LiveRun};
 use crate::problem::{self, ApiError, ApiResult};
 use crate::routes::parameters::{self, WorkspaceQuery};
 use crate::vocabulary;
@@ -25,6 +25,8 @@ const MAX_EXAMINED: u32 = 20_000;
 pub(crate) struct ElementListQuery {
     /// Only elements in this state.
     state: Option<String>,
+    /// If `true`, only elements that have had an attempt or have a checkpoint. No other has a log or files.
+    attempted: Option<bool>,
     /// Largest number of elements per page: 1 to 1000, 100 if absent.
     limit: Option<usize>,
     /// `next_cursor` of the previous page. A page can have fewer than `limit` elements although more follow.
@@ -48,9 +50,25 @@ pub(crate) async fn elements(
     let limit = query.limit.unwrap_or(100).clamp(1, 1000);
     let workspace = scope.name();
     let name = name.into_inner();
+    let mut attempted = None;
+    if query.attempted == Some(true) {
+        let run = live_view::run(&app, workspace.clone(), name.clone()).await?.id;
+        // One more than fit on the page shows where the next page starts.
+        let list = move |history: &RunHistory| Ok(history.list_attempted_elements(run, from, limit + 1)?);
+        attempted = Some(history_view::query(&app, list).await?);
+    }
+
     let (run, mut page) = app
         .read(move |core| match core.state().find_run(&workspace, &name) {
-            Some((id, run)) => Ok((LiveRun::of(core, id, run), page(core, run, state, from, limit))),
+            Some((id, run)) => {
+                let (examined, next) = match attempted {
+                    Some(attempted) => {
+                        (attempted.iter().copied().take(limit).collect(), attempted.get(limit).copied())
+                    }
+                    None => list_following(run, from),
+                };
+                Ok((LiveRun::of(core, id, run), page(core, run, state, examined, next, limit)))
+            }
             None => Err(ApiError::from(Refusal::UnknownRun(name))),
         })
         .await??;
@@ -76,10 +94,23 @@ fn add_end(history: &RunHistory, run: &LiveRun, element: &mut ElementView) -> Re
     Ok(())
 }
 
-fn page(core: &Core, run: &Run, wanted: Option<RunState>, from: u32, limit: usize) -> Page<ElementView> {
+/// Returns the elements from `from` on that one request examines, and the first one after them.
+fn list_following(run: &Run, from: u32) -> (Vec<u32>, Option<u32>) {
     let until = from.saturating_add(MAX_EXAMINED).min(run.elements.count());
+    ((from..until).collect(), (until < run.elements.count()).then_some(until))
+}
+
+/// Lists up to `limit` of the `examined` elements. If that takes all of them, the next page starts at `next`.
+fn page(
+    core: &Core,
+    run: &Run,
+    wanted: Option<RunState>,
+    examined: Vec<u32>,
+    next: Option<u32>,
+    limit: usize,
+) -> Page<ElementView> {
     let mut items = Vec::new();
-    for element in from..until {
+    for element in examined {
         let Some(state) = run.elements.state(element) else { continue };
         let current = vocabulary::element_state(core, state);
         if wanted.is_some_and(|wanted| wanted != current) {
@@ -104,6 +135,5 @@ fn page(core: &Core, run: &Run, wanted: Option<RunState>, from: u32, limit: usiz
             ended_at: None,
         });
     }
-    let next_cursor = (until < run.elements.count()).then(|| until.to_string());
-    Page { items, next_cursor }
+    Page { items, next_cursor: next.map(|element| element.to_string()) }
 }
