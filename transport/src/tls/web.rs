@@ -6,10 +6,12 @@
 
 mod acceptor;
 mod browser_authority;
+mod buffers;
 mod client;
 mod http_connector;
 
 pub use acceptor::{Accepted, WebAcceptor, WebServerStream};
+pub use buffers::ConnectionBuffers;
 pub use client::{WebClient, WebClientDuplex, WebClientStream, WebTrust, fetch_authority};
 pub use http_connector::{HttpsConnector, HttpsTransport, LearnAuthority};
 

@@ -3,16 +3,16 @@
 
 use crate::proxy::Proxy;
 use crate::send::CONNECT_TIMEOUT;
+use crate::silence;
 use socket2::{SockRef, TcpKeepalive};
 use std::io::{self, ErrorKind, Read, Write};
 use std::net::TcpStream;
 use std::time::Duration;
+use tidegate_transport::tls::web::ConnectionBuffers;
 use ureq::config::Config;
 use ureq::http::Uri;
 use ureq::unversioned::resolver::{ResolvedSocketAddrs, Resolver};
-use ureq::unversioned::transport::{
-    Buffers, ConnectionDetails, Connector, LazyBuffers, NextTimeout, Transport,
-};
+use ureq::unversioned::transport::{Buffers, ConnectionDetails, Connector, NextTimeout, Transport};
 
 /// The interval at which the kernel probes an idle connection.
 const PROBE_INTERVAL: Duration = Duration::from_secs(3);
@@ -40,7 +40,7 @@ impl Resolver for ProxiedNames {
 #[derive(Debug)]
 pub(crate) struct KeepaliveTransport {
     stream: TcpStream,
-    buffers: LazyBuffers,
+    buffers: ConnectionBuffers,
     /// The number of bytes sent since data was last received from the server.
     unacknowledged: usize,
 }
@@ -61,8 +61,7 @@ impl Connector for KeepaliveConnector {
             None => connect_resolved(details)?,
         };
         keep_alive(&stream)?;
-        let buffers =
-            LazyBuffers::new(details.config.input_buffer_size(), details.config.output_buffer_size());
+        let buffers = ConnectionBuffers::new(details.config);
         Ok(Some(KeepaliveTransport { stream, buffers, unacknowledged: 0 }))
     }
 }
@@ -126,6 +125,17 @@ impl Transport for KeepaliveTransport {
     }
 
     fn await_input(&mut self, timeout: NextTimeout) -> Result<bool, ureq::Error> {
+        if silence::has_unstarted_watch() {
+            self.stream.set_read_timeout(Some(silence::START_AFTER))?;
+            match self.stream.peek(&mut [0]).map_err(|error| failure(error, timeout)) {
+                Ok(_) => {}
+                Err(ureq::Error::Io(error)) if error.kind() != ErrorKind::Interrupted => {
+                    return Err(error.into());
+                }
+                Err(_) => silence::start_watch(),
+            }
+        }
+
         let timeout = timeout.for_read();
         self.stream.set_read_timeout(timeout.not_zero().map(|limit| *limit))?;
         let amount = loop {

@@ -8,7 +8,7 @@ use crate::proxy::Proxy;
 use crate::request::ApiRequest;
 use crate::retry::{RetryState, RetryStep};
 use crate::servers::Servers;
-use crate::silence::SilenceNotice;
+use crate::silence::{SilenceNotice, start_watch};
 use std::io::ErrorKind;
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -220,6 +220,10 @@ impl RequestSender {
         let whole = request.body.as_ref().and_then(|body| body.whole.clone());
         // An upload cannot stay open beside the next try, because it reads from its caller's source.
         let is_upload = request.body.is_some() && whole.as_ref().is_none_or(|body| body.len() > UPLOAD_BYTES);
+        // These can block before the connection waits for a response, which is where the watch of other requests starts.
+        if is_upload || self.proxy.is_some() {
+            start_watch();
+        }
         if let Some(timeout) = timeout
             && !is_upload
         {

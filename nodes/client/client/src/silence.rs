@@ -3,6 +3,7 @@
 use crate::doubt::RequestKind;
 use crate::request::ApiRequest;
 use crate::send::READY_TIMEOUT;
+use std::cell::RefCell;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::mpsc::{RecvTimeoutError, Sender, channel};
@@ -12,6 +13,38 @@ use ureq::http::Method;
 
 /// The time for which a request waits before the server is asked whether it is alive, and between two such questions.
 const CHECK_AFTER: Duration = Duration::from_secs(3);
+
+/// The time for which a request waits before its watch gets a thread. Most answers come sooner, and save its cost.
+pub(crate) const START_AFTER: Duration = Duration::from_millis(100);
+
+thread_local! {
+    /// The watch of this thread's request, until it is started. The HTTP library passes nothing from a request to its connection.
+    static UNSTARTED: RefCell<Option<Box<dyn FnOnce() + Send>>> = const { RefCell::new(None) };
+}
+
+/// Returns `true` if this thread's request has a watch that is not started yet.
+pub(crate) fn has_unstarted_watch() -> bool {
+    UNSTARTED.with_borrow(Option::is_some)
+}
+
+/// Starts the watch of this thread's request, if it has one.
+pub(crate) fn start_watch() {
+    if let Some(watch) = UNSTARTED.take() {
+        // Without a thread, the request only lacks the notice.
+        drop(std::thread::Builder::new().name("silence".to_owned()).spawn(watch));
+    }
+}
+
+/// Ends the watch of a request when it is dropped.
+pub(crate) struct SilenceWatch {
+    _waiting: Sender<()>,
+}
+
+impl Drop for SilenceWatch {
+    fn drop(&mut self) {
+        UNSTARTED.set(None);
+    }
+}
 
 /// The receiver of the notice, which the clones of a client share.
 pub(crate) struct SilenceNotice {
@@ -25,9 +58,14 @@ impl SilenceNotice {
         Arc::new(SilenceNotice { notify, is_reported: AtomicBool::new(false) })
     }
 
-    /// Watches `server` until the returned sender is dropped. A server that only computes a long answer is not reported, and
-    /// is not asked while it may hold a read.
-    pub(crate) fn watch(self: Arc<Self>, agent: Agent, server: &str, request: &ApiRequest<'_>) -> Sender<()> {
+    /// Prepares to watch `server` from [`start_watch`] until the result is dropped. A server that only computes a long answer is
+    /// not reported, and is not asked while it may hold a read.
+    pub(crate) fn watch(
+        self: Arc<Self>,
+        agent: Agent,
+        server: &str,
+        request: &ApiRequest<'_>,
+    ) -> SilenceWatch {
         let held = if request.method == Method::GET { request.server_wait } else { Duration::ZERO };
         let warning = match &request.kind {
             RequestKind::Nothing => String::new(),
@@ -56,9 +94,8 @@ impl SilenceNotice {
                 }
             }
         };
-        // Without a thread, the request only lacks this notice.
-        drop(std::thread::Builder::new().name("silence".to_owned()).spawn(watch));
-        waiting
+        UNSTARTED.set(Some(Box::new(watch)));
+        SilenceWatch { _waiting: waiting }
     }
 
     pub(crate) fn record_answer(&self) {

@@ -1,14 +1,14 @@
 //! A TLS connector for the HTTP client `ureq`. The TLS support built into `ureq` accepts a server only under the names
 //! in its certificate, and a controller has more addresses than those.
 
-use super::{WebClient, WebClientStream, WebTrust};
+use super::{ConnectionBuffers, WebClient, WebClientStream, WebTrust};
 use crate::error::WebError;
 use crate::tls::Fingerprint;
 use std::fmt;
 use std::io::{self, Read, Write};
 use std::sync::{Arc, Mutex, PoisonError};
 use ureq::unversioned::transport::{
-    Buffers, ConnectionDetails, Connector, Either, LazyBuffers, NextTimeout, Transport, TransportAdapter,
+    Buffers, ConnectionDetails, Connector, Either, NextTimeout, Transport, TransportAdapter,
 };
 
 /// A callback that stores the fingerprint of a new CA when the CA that the client knows has been renewed.
@@ -71,9 +71,7 @@ impl<In: Transport> Connector<In> for HttpsConnector {
         if let Some(successor) = stream.successor() {
             self.trust_only(successor);
         }
-        let input = details.config.input_buffer_size();
-        let output = details.config.output_buffer_size();
-        Ok(Some(Either::B(HttpsTransport { stream, buffers: LazyBuffers::new(input, output) })))
+        Ok(Some(Either::B(HttpsTransport { stream, buffers: ConnectionBuffers::new(details.config) })))
     }
 }
 
@@ -98,7 +96,7 @@ impl fmt::Debug for HttpsConnector {
 #[derive(Debug)]
 pub struct HttpsTransport {
     stream: WebClientStream<TransportAdapter>,
-    buffers: LazyBuffers,
+    buffers: ConnectionBuffers,
 }
 
 impl Transport for HttpsTransport {
