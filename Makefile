@@ -41,6 +41,8 @@ PREFIX ?= /usr/local
 NAMED_PROGRAM := $(or $(PROGRAM),$(TIDEGATE_BIN))
 DEB_PROGRAM := $(or $(PROGRAM),$(TARGET)/dist/tidegate)
 PROGRAM ?= $(TARGET)/release/tidegate
+# The packages of the full program, and of the client that is installed in front of it.
+PROGRAMS := -p tidegate -p tidegate-front
 
 # Tests import few of the modules, so none is compiled ahead. Each is compiled at its first import, and must then be kept: many
 # container images set this variable, and each start of MLflow or the Azure SDK would take seconds longer.
@@ -78,7 +80,7 @@ demo: ## first: Take a model from data to endpoint through faults, and share sim
 # Naming a test gives the dependencies the features that they have in all tests, so this build is part of `test-build`.
 program: ## first: Build the debug program, which the demo and the stories start: target/debug/tidegate
 	.ci/needs
-	cargo build --locked --workspace --bin tidegate --test tidy
+	cargo build --locked --workspace --bin tidegate --bin tidegate-client --test tidy
 
 check: $(TOOLS)/nextest ## first: Run the checks before a commit: format, clippy, tidy, and the unit, core and HTTP tests
 	.ci/needs test
@@ -245,9 +247,9 @@ fmt: ## lint: Format all sources
 	cargo fmt --all
 	rustfmt --edition 2024 fuzz/fuzz_targets/*.rs
 
-build: ## first: Build the optimised program: target/release/tidegate
+build: ## first: Build the optimised program and its client: target/release/tidegate, tidegate-client
 	.ci/needs
-	cargo build --release --locked -p tidegate
+	cargo build --release --locked $(PROGRAMS)
 	touch $(TARGET)/release/tidegate
 
 # Controllers serve their program to machines that join, whose C library may be older. zig links against any version.
@@ -257,20 +259,19 @@ PORTABLE := $(shell uname -m)-unknown-linux-gnu
 
 portable: $(ZIG)/installed ## package: Build the program for Linux with glibc 2.28 or later; `make install PROGRAM=...` installs it
 	.ci/needs
-	PATH=$(ZIG)/bin:$$PATH cargo zigbuild --profile dist --locked -p tidegate --target $(PORTABLE).$(GLIBC)
+	PATH=$(ZIG)/bin:$$PATH cargo zigbuild --profile dist --locked $(PROGRAMS) --target $(PORTABLE).$(GLIBC)
 	@echo $(TARGET)/$(PORTABLE)/dist/tidegate
 
 WHEELS := $(TARGET)/wheels
-WHEEL_MAX_BYTES := 40000000
+# 40 MB for the full program and the Python package, and 9 MB for the client.
+WHEEL_MAX_BYTES := 49000000
 
-# zig's linker keeps either 5 MB of debug information or no function names at all, so `strip` removes the first afterwards.
-wheel: $(ZIG)/bin/maturin ## package: Build the Python wheel with the program inside, for glibc 2.28 or later, in target/wheels
+wheel: $(ZIG)/bin/maturin client-portable ## package: Build the Python wheel with both programs inside, for glibc 2.28 or later, in target/wheels
 	.ci/needs
 	rm -rf $(WHEELS)/tidegate-*
 	cd python && PATH=$(ZIG)/bin:$$PATH maturin build --profile dist --zig --target $(PORTABLE) \
 		--compatibility manylinux_$(subst .,_,$(GLIBC)) --out $(WHEELS)
-	cd $(WHEELS) && $(ZIG)/bin/wheel unpack tidegate-*.whl && strip --strip-debug tidegate-*/*.data/scripts/tidegate && \
-		$(ZIG)/bin/wheel pack tidegate-*/ && rm -r tidegate-*/
+	PATH=$(ZIG)/bin:$$PATH packaging/finish-wheel.sh $(WHEELS)/tidegate-*.whl $(TARGET)/$(PORTABLE)/dist/tidegate-client
 	[ $$(stat -c %s $(WHEELS)/tidegate-*.whl) -le $(WHEEL_MAX_BYTES) ] || { echo "the wheel has more than $(WHEEL_MAX_BYTES) bytes" >&2; exit 1; }
 
 client-wheel: ## package: Build the wheel of the Python client alone, for any system, in target/wheels/client
@@ -306,7 +307,7 @@ uninstall: ## package: Remove what `make install` has installed below PREFIX
 
 $(TARGET)/dist/tidegate: $(SOURCES)
 	.ci/needs
-	cargo build --profile dist --locked -p tidegate
+	cargo build --profile dist --locked $(PROGRAMS)
 	touch $@
 
 deb: $(DEB_PROGRAM) ## package: Make a Debian package, in target/
@@ -323,7 +324,7 @@ $(NOMAD):
 bench: $(STORES) $(SERVERS) $(NOMAD) $(TOOLS)/slurm/installed ## search: Measure a real server; results also go to target/bench/NAME.json (ONLY="name..." selects some)
 	.ci/needs test clients venv node browser
 	$(MAKE) --no-print-directory $(PORTAL_TOOLS) && $(PORTAL) npm run --silent compile-tests
-	cargo build --release --locked -p tidegate -p tidegate-bench
+	cargo build --release --locked $(PROGRAMS) -p tidegate-bench
 	$(TARGET)/release/tidegate-bench $(ONLY)
 
 mutants: explore-mutants ## search: Switch on known bugs one by one; the explorer or the simulator must find each

@@ -1,24 +1,21 @@
-# The client: the program without the server, for laptops and login nodes. The Makefile includes this file.
+# The client: the program without the server, for laptops and in front of the full program. The Makefile includes this file.
 .PHONY: client client-portable client-windows client-macos lint-client test-laptop test-laptop-stories test-laptop-linux test-laptop-windows
 
-CLIENT := --locked -p tidegate --no-default-features
-# Function names would be a third of the optimised client.
-STRIPPED := --config 'profile.release.package.tidegate.strip="symbols"'
+CLIENT := --locked -p tidegate-front
 WINDOWS := x86_64-pc-windows-gnu
 MACOS := aarch64-apple-darwin
-# An explicit target keeps the client apart from the full program, which has the same name.
-LINUX_CLIENT := $(abspath $(TARGET))/$(PORTABLE)/release/tidegate
-WINDOWS_CLIENT := $(abspath $(TARGET))/$(WINDOWS)/debug/tidegate.exe
+LINUX_CLIENT := $(abspath $(TARGET))/release/tidegate-client
+WINDOWS_CLIENT := $(abspath $(TARGET))/$(WINDOWS)/debug/tidegate-client.exe
 
 client: ## package: Build the optimised client for Linux, which has no server, and print its path
 	.ci/needs
-	cargo build --release $(STRIPPED) $(CLIENT) --target $(PORTABLE)
+	cargo build --release $(CLIENT)
 	@echo $(LINUX_CLIENT)
 
 client-portable: $(ZIG)/installed ## package: Build that client for glibc 2.28 or later
 	.ci/needs
-	PATH=$(ZIG)/bin:$$PATH cargo zigbuild --release $(STRIPPED) $(CLIENT) --target $(PORTABLE).$(GLIBC)
-	@echo $(LINUX_CLIENT)
+	PATH=$(ZIG)/bin:$$PATH cargo zigbuild --profile dist $(CLIENT) --target $(PORTABLE).$(GLIBC)
+	@echo $(abspath $(TARGET))/$(PORTABLE)/dist/tidegate-client
 
 client-windows: ## package: Build a debug client for Windows, which packaging/wine.sh runs
 	packaging/cross.sh $(WINDOWS) build $(CLIENT)

@@ -87,5 +87,5 @@ def build_wheel(directory: Path, program: Path | None) -> Path:
 if __name__ == "__main__":
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("directory", type=Path, help="where to write the wheel")
-    parser.add_argument("--program", type=Path, help="the result of `cargo build --release -p tidegate --no-default-features`")
+    parser.add_argument("--program", type=Path, help="the result of `cargo build --release -p tidegate-front`")
     print(build_wheel(**vars(parser.parse_args())))

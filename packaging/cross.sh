@@ -1,8 +1,8 @@
 #!/usr/bin/env bash
 # Runs cargo on Linux for Windows or macOS, and installs what that needs in target/tools. Releases are built on those systems.
 #
-#   packaging/cross.sh x86_64-pc-windows-gnu build -p tidegate --no-default-features
-#   packaging/cross.sh aarch64-apple-darwin clippy -p tidegate --no-default-features -- -D warnings
+#   packaging/cross.sh x86_64-pc-windows-gnu build -p tidegate-front
+#   packaging/cross.sh aarch64-apple-darwin clippy -p tidegate-front -- -D warnings
 set -euo pipefail
 
 if [ $# -lt 2 ]; then

@@ -23,7 +23,7 @@ install -m 755 debian/{postinst,prerm,postrm} "$root/DEBIAN"
 
 # dpkg-shlibdeps finds the packages of the libraries that the program needs. It expects the control file of a source.
 echo 'Source: tidegate' >"$work/debian/control"
-libraries=$(cd "$work" && dpkg-shlibdeps -O debian/tidegate/usr/bin/tidegate)
+libraries=$(cd "$work" && find debian/tidegate/usr -type f -executable -exec dpkg-shlibdeps -O {} +)
 version=$("$program" --version | cut -d ' ' -f 2)
 # Releases are commits with the same version number. Without the commit, apt would not take a new build for an upgrade.
 commit=$(TZ=UTC git log -1 --date=format-local:%Y%m%d%H%M%S --format=+%cd.%h 2>/dev/null || true)

@@ -2,6 +2,8 @@
 # Installs a program with its man pages, completions and systemd units, or removes them all:
 #   packaging/install.sh PREFIX PROGRAM
 #   packaging/install.sh PREFIX --remove
+# PROGRAM is the full program. The build's client, PROGRAM-client, becomes the command in front of it. Without that file, the full
+# program is the command itself. PROGRAM may also be the `bin/tidegate` of an archive or of another installation.
 # With DESTDIR, everything is below that folder, as a package needs it.
 set -euo pipefail
 umask 022
@@ -13,6 +15,7 @@ fi
 prefix=${1%/}
 root=${DESTDIR:-}$prefix
 program=$root/bin/tidegate
+behind=libexec/tidegate/tidegate
 man=$root/share/man/man1
 units=$root/lib/systemd/system
 declare -A completions=(
@@ -22,15 +25,37 @@ declare -A completions=(
 )
 
 if [ "$2" = --remove ]; then
-  rm -f "$program" "$man"/tidegate{,-*}.1 "${completions[@]}" "$root"/share/tidegate/{alerts.yml,dashboard.json,gpu-dashboard.json,nginx.conf}
+  rm -f "$program" "$root/$behind" "$man"/tidegate{,-*}.1 "${completions[@]}" "$root"/share/tidegate/{alerts.yml,dashboard.json,gpu-dashboard.json,nginx.conf}
   for unit in "$(dirname "$0")"/*.service; do rm -f "$units/${unit##*/}"; done
+  [ ! -d "$root/${behind%/*}" ] || rmdir --ignore-fail-on-non-empty "$root/${behind%/*}"
   exit
 fi
 
-# A running server starts nodes with this file, so a half-written one must never have its name.
-mkdir -p "$root/bin"
-install -m 755 "$2" "$program.new"
-mv -f "$program.new" "$program"
+full=$(realpath -e "$2")
+client=$full-client
+if [ -e "${full%/bin/tidegate}/$behind" ]; then
+  client=$full
+  full=${full%/bin/tidegate}/$behind
+fi
+
+# A running server starts nodes with these files, so a half-written one must never have their names.
+put() {
+  install -D -m 755 "$1" "$2.new"
+  mv -f "$2.new" "$2"
+}
+
+if [ -e "$client" ]; then
+  version=$("$client" --version)
+  if [ "${version% client}" != "$("$full" --version)" ]; then
+    echo "$client is from another version than $full; build both again, as \`make build\` does" >&2
+    exit 1
+  fi
+  put "$full" "$root/$behind"
+  put "$client" "$program"
+else
+  put "$full" "$program"
+  rm -f "$root/$behind"
+fi
 
 # An earlier version may have had other commands.
 rm -f "$man"/tidegate{,-*}.1

@@ -43,18 +43,17 @@ jobs:
         with:
           persist-credentials: false
       - run: git config --global --add safe.directory '*'
-      # The wheel's program needs only glibc 2.28, so the package and the archive take it too.
+      # The wheel's programs need only glibc 2.28, so the package and the archive take them too.
       - run: make test-wheel && strip --strip-debug "$PROGRAM" && make deb
       - run: |
           mkdir dist && cp target/wheels/*.whl target/*.deb dist
-          tar -czf dist/tidegate-${{ matrix.arch }}-linux.tar.gz LICENSE-* -C "$(dirname "$PROGRAM")" tidegate
-      - name: Build the client for login nodes
+          install -D "$PROGRAM-client" archive/bin/tidegate
+          install -D "$PROGRAM" archive/libexec/tidegate/tidegate
+          tar -czf dist/tidegate-${{ matrix.arch }}-linux.tar.gz LICENSE-* -C archive bin libexec
+      - name: Test and pack the client alone, for login nodes
         run: |
-          make client-portable
-          client=target/${{ matrix.arch }}-unknown-linux-gnu/release
-          strip --strip-debug "$client/tidegate"
-          TIDEGATE_BIN="$PWD/$PROGRAM" TIDEGATE_CLIENT_BIN="$client/tidegate" target/tools/python/bin/pytest tests/laptop
-          tar -czf dist/tidegate-client-${{ matrix.arch }}-linux.tar.gz LICENSE-* -C "$client" tidegate
+          TIDEGATE_BIN="$PWD/$PROGRAM" TIDEGATE_CLIENT_BIN="$PROGRAM-client" target/tools/python/bin/pytest tests/laptop
+          tar -czf dist/tidegate-client-${{ matrix.arch }}-linux.tar.gz LICENSE-* -C archive/bin tidegate
       - uses: actions/upload-artifact@bbbca2ddaa5d8feaa63e36b76fdaad77386f024f # v7.0.0
         with:
           name: ${{ matrix.arch }}
@@ -65,10 +64,10 @@ jobs:
     strategy:
       matrix:
         include:
-          - {runner: macos-15, program: tidegate}
-          - {runner: macos-15-intel, program: tidegate}
+          - {runner: macos-15, program: tidegate-client}
+          - {runner: macos-15-intel, program: tidegate-client}
           # Not every Windows has Visual C++'s runtime library.
-          - {runner: windows-2025, program: tidegate.exe, flags: -Ctarget-feature=+crt-static}
+          - {runner: windows-2025, program: tidegate-client.exe, flags: -Ctarget-feature=+crt-static}
     runs-on: ${{ matrix.runner }}
     timeout-minutes: 60
     defaults:
@@ -87,7 +86,7 @@ jobs:
         with:
           python-version: '3.12'
       - run: rustup toolchain install 1.100 --profile minimal && rustup default 1.100
-      - run: cargo build --release --locked -p tidegate --no-default-features
+      - run: cargo build --release --locked -p tidegate-front
       - run: python packaging/client_wheel.py dist --program "$TIDEGATE_CLIENT_BIN"
       # These runners can start no server, so they upload to a mock and read its log. `make test-laptop` uses a real one.
       - run: |

@@ -27,7 +27,10 @@ def test_the_package_finds_its_program_and_the_first_example_runs(way, tmp_path)
     def printed(*arguments):
         return subprocess.check_output([python, *arguments], env={"PATH": os.defpath, "HOME": str(tmp_path), **places}, text=True)
 
-    assert Path(printed("-c", "import tidegate; print(tidegate.program())").strip()).is_relative_to(tmp_path)
-    assert printed("-m", "tidegate", "--version").startswith("tidegate ")
+    command = Path(printed("-c", "import tidegate; print(tidegate.program())").strip())
+    assert command.is_relative_to(tmp_path) and command.parent.name == "bin"
+    full = command.parents[1] / "libexec/tidegate/tidegate"
+    assert command.stat().st_size < full.stat().st_size
+    assert printed("-m", "tidegate", "--version") == subprocess.check_output([full, "--version"], text=True)
     page = "guides/python.md"
     assert printed("-c", blocks(page, "python")[0]).strip() == blocks(page, "printed")[0].strip()

@@ -50,7 +50,8 @@ def _find_installed() -> str | None:
     name = "tidegate.exe" if IS_WINDOWS else "tidegate"
     places = [packages / "bin" / name]
     for package in importlib.metadata.distributions(name="tidegate", path=[str(packages)]):
-        places += [packages / file for file in package.files or [] if file.name == name]
+        # The full program behind the command has the same name, in `libexec`.
+        places += [packages / file for file in package.files or [] if file.name == name and "libexec" not in file.parts]
     return next((str(place.resolve()) for place in places if place.is_file()), None)
 
 

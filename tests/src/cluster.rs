@@ -57,7 +57,7 @@ impl TestCluster {
             None => reserve_port()?,
         };
         let address = SocketAddr::from((Ipv4Addr::LOCALHOST, port));
-        let program = tidegate_binary()?;
+        let program = options.program.clone().map_or_else(tidegate_binary, Ok)?;
         let mut cluster = TestCluster { home, program, options, data, address, server: None, boot: None };
         cluster.restart()?;
         Ok(cluster)

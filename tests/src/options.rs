@@ -27,6 +27,7 @@ done
 /// Options for starting a test's server. The defaults suit most tests.
 #[derive(Debug, Clone, Default)]
 pub struct ServerOptions {
+    pub(crate) program: Option<PathBuf>,
     pub(crate) data: Option<PathBuf>,
     pub(crate) port: Option<u16>,
     pub(crate) arguments: Vec<OsString>,
@@ -36,6 +37,12 @@ pub struct ServerOptions {
 }
 
 impl ServerOptions {
+    /// Uses this file instead of the program under test, for the server and for commands.
+    pub fn program(mut self, file: impl AsRef<Path>) -> ServerOptions {
+        self.program = Some(file.as_ref().to_owned());
+        self
+    }
+
     /// Uses this data folder, which is not removed, instead of one in the test's own folder.
     pub fn data(mut self, folder: impl AsRef<Path>) -> ServerOptions {
         self.data = Some(folder.as_ref().to_owned());

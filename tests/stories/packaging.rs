@@ -1,5 +1,6 @@
 //! `make install` and the Debian package put the program and its files in place.
 
+mod hand_over;
 mod soak;
 
 use std::{collections::BTreeSet, fs, path::Path, process::Command};
@@ -54,8 +55,10 @@ fn make_install_fills_an_empty_folder_and_uninstall_empties_it() -> Result<()> {
     let files = files_below(&installed)?;
     for file in [
         "bin/tidegate",
+        "libexec/tidegate/tidegate",
         "lib/systemd/system/tidegate.service",
         "share/man/man1/tidegate.1",
+        "share/man/man1/tidegate-up.1",
         "share/man/man1/tidegate-run-logs.1",
     ] {
         assert!(files.contains(file), "{file} is missing: {files:?}");

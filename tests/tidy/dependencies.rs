@@ -181,12 +181,14 @@ const OURS: &[(&str, &str, &[&str])] = &[
         "nodes/client/commands",
         &["api", "client", "console", "slurm", "spec", "store", "submit", "transport", "types", "wire"],
     ),
+    ("tidegate-front", "nodes/client/front", &["commands", "console"]),
     (
         "tidegate",
         "nodes/cli",
         &[
             "commands",
             "console",
+            "front",
             "keeper",
             "launch",
             "server",
@@ -284,7 +286,7 @@ fn clients_agents_and_stores_do_not_depend_on_the_core() {
 fn the_commands_of_the_client_need_no_crate_of_servers_or_agents() {
     let packages = packages();
     let mut offenders = BTreeSet::new();
-    let mut pending = vec!["tidegate-commands"];
+    let mut pending = vec!["tidegate-front"];
     while let Some(user) = pending.pop() {
         let package = packages.iter().find(|package| package.name == user).expect("the crate exists");
         if ["/nodes/agent/", "/nodes/control/", "/sim/"]

@@ -25,7 +25,7 @@ pub(crate) struct FullEdition;
 
 impl Edition for FullEdition {
     fn version(&self) -> &'static str {
-        env!("BUILD_VERSION")
+        tidegate_front::VERSION
     }
 
     fn add_commands(&self, program: Command) -> Command {

@@ -3,13 +3,9 @@
 //!
 //! The commands are in a library because Cargo compiles a library while the crates below it are still being optimised,
 //! whereas a binary waits for all of them.
-//!
-//! Without the feature `server`, this library is empty and the program is the client.
-
-#![cfg(feature = "server")]
 
 #[cfg(not(target_os = "linux"))]
-compile_error!("the server needs Linux; build the client with `--no-default-features`");
+compile_error!("the server needs Linux; build the client with `cargo build -p tidegate-front`");
 
 mod cluster;
 mod commands;
@@ -23,10 +19,10 @@ use std::process::ExitCode;
 
 /// Parses the arguments of the process, executes the command, prints any error, and returns the exit code.
 pub fn run() -> ExitCode {
-    if let Some(commit) = option_env!("BUILD_COMMIT") {
+    if let Some(commit) = tidegate_front::COMMIT {
         tidegate_controller::set_commit(commit);
     }
-    tidegate_worker::set_version(env!("BUILD_VERSION"));
+    tidegate_worker::set_version(tidegate_front::VERSION);
     tidegate_gateway::set_portal(tidegate_portal::file);
     tidegate_commands::run(&full_edition::FullEdition)
 }

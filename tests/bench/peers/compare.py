@@ -7,16 +7,20 @@ import argparse
 import json
 import os
 import statistics
+import subprocess
 import sys
+import tempfile
 import time
 from collections import defaultdict
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from pathlib import Path
 
 from figures import COSTS, UNITS, list_figures, print_table
 from nomad import remove_new_cgroups
 from sandbox import BenchmarkError, Samples, find_obstacle, run_isolated, serve_trial
 from trials import Programs, list_trials, scale
+
+INSTALL = Path(__file__).resolve().parents[3] / "packaging/install.sh"
 
 
 @dataclass(frozen=True)
@@ -30,7 +34,8 @@ class Group:
 GROUPS = {
     "memory": Group(1, ("memory",)),
     "submission": Group(1, ("checkout", "round_trips")),
-    "hq": Group(3, ("array", "hq_one_worker", "hq_two_workers", "submit", "hq")),
+    "hq_arrays": Group(3, ("array", "hq_one_worker", "hq_two_workers")),
+    "hq": Group(3, ("submit", "hq")),
     "sbatch": Group(3, ("submit_two_slots", "sbatch_two_slots")),
     "slurm": Group(3, ("sbatch", "slurm")),
     "nomad": Group(1, ("replicated", "nomad")),
@@ -39,7 +44,7 @@ GROUPS = {
 
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__)
-    parser.add_argument("--tidegate", type=Path, required=True, help="the program to measure")
+    parser.add_argument("--tidegate", type=Path, required=True, help="the full program, to be measured behind its client")
     parser.add_argument("--bench", type=Path, required=True, help="tidegate-bench, for array_10000 and memory_queued_single")
     parser.add_argument("--tools", type=Path, required=True, help="the directory in which make has installed Slurm and Nomad")
     parser.add_argument("--only", nargs="+", choices=GROUPS, default=list(GROUPS), help="measure only these groups")
@@ -52,7 +57,9 @@ def main() -> None:
     if arguments.trial:
         name, work = arguments.trial
         serve_trial(list_trials(programs)[name], Path(work))
-    results = run_groups(arguments.only, programs)
+    with tempfile.TemporaryDirectory(prefix="tidegate-installed-") as prefix:
+        subprocess.run([INSTALL, prefix, programs.tidegate], env={**os.environ, "DESTDIR": ""}, check=True)
+        results = run_groups(arguments.only, replace(programs, tidegate=Path(prefix, "bin/tidegate")))
     print_table(results)
     if arguments.json:
         arguments.json.write_text(json.dumps(list_figures(results)))
@@ -62,6 +69,7 @@ def find_missing_peers(programs: Programs) -> dict[str, str]:
     """Returns the reason for each group whose peer is missing."""
     peers = {
         "hq": (programs.hq, "HyperQueue: set BENCH_HQ to the path of `hq`"),
+        "hq_arrays": (programs.hq, "HyperQueue's arrays: set BENCH_HQ to the path of `hq`"),
         "slurm": (programs.slurm / "installed", f"Slurm: `make bench` has not unpacked Debian's packages in {programs.slurm}"),
         "nomad": (programs.nomad, f"Nomad: `make bench` has not installed {programs.nomad}, which needs micromamba"),
     }
@@ -79,12 +87,13 @@ def run_groups(names: list[str], programs: Programs) -> dict[str, Samples]:
         trials = GROUPS[name].trials
         if name in missing:
             print(f"  skipped: {missing[name]}")
-            # The CPU time of the array needs no peer.
-            trials = tuple(trial for trial in trials if any(trial == cost.trial for cost in COSTS))
+            # Tidegate's costs and its rate of submissions are of interest without a peer.
+            alone = {"submit", *(cost.trial for cost in COSTS)}
+            trials = tuple(trial for trial in trials if trial in alone)
         for trial in trials * scale(GROUPS[name].rounds):
             start = time.monotonic()
             with remove_new_cgroups():
-                samples = run_isolated(trial)
+                samples = run_isolated(trial, f"--tidegate={programs.tidegate}")
             for measurement, values in samples.items():
                 results[trial][measurement] += values
             medians = ", ".join(f"{key} {statistics.median(samples[key]):.0f} {UNITS[key]}" for key in UNITS if key in samples)

@@ -21,7 +21,7 @@ COMPARISONS = [
     Comparison("hq_one_worker_array", "array", "hq_one_worker", "array_10000", goal=2),
     Comparison("hq_two_workers_array", "array", "hq_two_workers", "array_10000", goal=1),
     Comparison("hq_latency", "submit", "hq", "latency"),
-    Comparison("hq_submissions", "submit", "hq", "submissions"),
+    Comparison("hq_submissions", "submit", "hq", "submissions", goal=1),
     Comparison("slurm_array", "sbatch", "slurm", "array"),
     Comparison("slurm_latency", "sbatch", "slurm", "latency", goal=11),
     Comparison("slurm_submissions", "sbatch", "slurm", "submissions", goal=1),

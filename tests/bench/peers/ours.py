@@ -1,7 +1,6 @@
 """Tidegate, in the form that is most like each peer."""
 
 import json
-import os
 from pathlib import Path
 from typing import Any
 
@@ -42,12 +41,11 @@ class Tidegate(Cluster):
 
 
 class LocalTidegate(Tidegate):
-    """`tidegate up`, whose node has the given number of slots. Commands are the client in `TIDEGATE_CLIENT_BIN`, if that is set."""
+    """`tidegate up`, whose node has the given number of slots."""
 
     def __init__(self, work: Path, program: Path, slots: int = SLOTS) -> None:
         super().__init__(work, program)
         self.slots = slots
-        self.client = Path(os.environ.get("TIDEGATE_CLIENT_BIN", program))
 
     def start(self) -> None:
         config = self.work / "server.toml"
@@ -59,9 +57,6 @@ class LocalTidegate(Tidegate):
         if (slots := self.read_status()["this_machine"]["vcpu"]) != self.slots:
             raise BenchmarkError(f"Tidegate's node has {slots} slots instead of {self.slots}")
 
-    def run_client(self, *arguments: str) -> str:
-        return self.run(self.client, *arguments)
-
 
 class SbatchTidegate(SbatchCluster, LocalTidegate):
     """`tidegate up`, driven by the same commands as Slurm."""
@@ -70,7 +65,7 @@ class SbatchTidegate(SbatchCluster, LocalTidegate):
         self.commands = self.work / "bin"
         self.commands.mkdir()
         for name in ("sbatch", "squeue"):
-            (self.commands / name).symlink_to(self.client)
+            (self.commands / name).symlink_to(self.program)
         super().start()
 
 

@@ -37,11 +37,11 @@ def find_obstacle() -> str | None:
     return f"namespaces need root and iproute2: {probe.stderr.strip()}" if probe.returncode else None
 
 
-def run_isolated(name: str) -> Samples:
-    """Starts this program again in new namespaces, where it passes the trial `name` to `serve_trial`."""
+def run_isolated(name: str, *options: str) -> Samples:
+    """Starts this program again with more `options` in new namespaces, where it passes the trial `name` to `serve_trial`."""
     with tempfile.TemporaryDirectory(prefix="tidegate-peers-") as directory:
         work = Path(directory)
-        command = [*UNSHARE, sys.executable, *sys.argv, "--trial", name, directory]
+        command = [*UNSHARE, sys.executable, *sys.argv, *options, "--trial", name, directory]
         if subprocess.run(command, stdin=subprocess.DEVNULL, check=False).returncode:
             logs = "".join(f"\n--- {log.name}\n{read_tail(log)}" for log in sorted(work.glob("*.log")))
             raise BenchmarkError(f"the trial {name} has failed{logs}")

@@ -20,8 +20,9 @@ pub(crate) fn a_run_outlives_its_agent(lab: &Lab) -> Result<()> {
     wait_for_agent(lab, machine)?;
 
     // Replaces the binary while the old one is still running, as a package upgrade does.
+    let files = "$(find /usr/bin /usr/libexec -name tidegate -type f)";
     machine
-        .run("cp /usr/bin/tidegate /usr/bin/tidegate.new && mv /usr/bin/tidegate.new /usr/bin/tidegate")?;
+        .run(&format!("for file in {files}; do cp $file $file.new && mv $file.new $file || exit; done"))?;
     let old = agents(machine)?;
     machine.run("systemctl restart tidegate-worker")?;
     ensure!(old.iter().all(|agent| !agent.is_alive()), "an agent with the old program is left");

@@ -25,6 +25,7 @@ fn the_debian_package_has_a_working_binary_and_declares_its_libraries() -> Resul
 
     output(Command::new("dpkg-deb").arg("-x").args([package, &unpacked]))?;
     let version = output(home.command(&unpacked.join("usr/bin/tidegate")).arg("--version"))?;
+    assert!(!version.contains("client"), "the command finds no full program: {version}");
     let version = version.split_whitespace().nth(1).context("no version")?;
     let field = |name: &str| output(Command::new("dpkg-deb").arg("-f").arg(package).arg(name));
     assert!(field("Version")?.starts_with(version));

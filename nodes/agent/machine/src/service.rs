@@ -9,7 +9,7 @@ use std::os::unix::process::CommandExt;
 use std::path::Path;
 use std::process::Command;
 use tidegate_os::atomic_file::{self, Durability, SHARED};
-use tidegate_os::program::current_program;
+use tidegate_os::program::{current_program, find_command};
 use tidegate_os::search_path::find_program;
 use tidegate_os::unix_user::FileUser;
 
@@ -42,9 +42,9 @@ impl SystemdUnit {
     pub const CONTROLLER: SystemdUnit =
         SystemdUnit { name: "tidegate-controller", text: include_str!("tidegate-controller.service") };
 
-    /// Returns the content of the unit file, with the path of this program filled in.
+    /// Returns the content of the unit file, with the path of the command `tidegate` filled in.
     pub fn text(self) -> anyhow::Result<String> {
-        Ok(self.text.replace(DEFAULT_PROGRAM, &current_program()?.to_string_lossy()))
+        Ok(self.text.replace(DEFAULT_PROGRAM, &find_command(&current_program()?).to_string_lossy()))
     }
 
     pub(crate) fn is_installed(self) -> bool {
@@ -75,10 +75,11 @@ impl SystemdUnit {
     fn write(self, user: &FileUser) -> anyhow::Result<()> {
         let program = current_program()?;
         let is_plain = |c: char| c.is_alphanumeric() || "/._-+".contains(c);
-        let mut version = Command::new(&program);
+        let command = find_command(&program);
+        let mut version = Command::new(&command);
         version.arg("--version").uid(user.user).gid(user.group);
         ensure!(
-            program.to_string_lossy().chars().all(is_plain) && capture_output(&mut version).is_ok(),
+            command.to_string_lossy().chars().all(is_plain) && capture_output(&mut version).is_ok(),
             "a unit of the user {USER} cannot start {0}: run `install '{0}' {DEFAULT_PROGRAM}`, and repeat the command with that program",
             program.display()
         );

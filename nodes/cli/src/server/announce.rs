@@ -37,7 +37,7 @@ pub(crate) fn announce_up(
     note(format_args!(
         "tidegate {} is up at {}\n  data  {}\n  pool  {pool}\n  kept  {}\n  web   the portal is at {}/; `tidegate ui` opens it signed in\n  next  {next}\n\
          Press Ctrl-C to stop: no more runs start, and the server waits for active ones.",
-        env!("BUILD_VERSION"),
+        tidegate_front::VERSION,
         servers.join(", "),
         data.display(),
         describe_retention(retention),

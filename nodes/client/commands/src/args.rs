@@ -221,6 +221,9 @@ impl Cli {
         let Cli { global, command } = self;
         match command {
             ParsedCommand::Client(command) => {
+                if command.prefers_full_program() {
+                    edition.hand_over()?;
+                }
                 command.run(&global, edition)?.map_err(|failure| other_servers::suggest(failure, &global))
             }
             ParsedCommand::Added(command) => command.run(&global),
@@ -229,6 +232,15 @@ impl Cli {
 }
 
 impl CliCommand {
+    /// Returns `true` if the command describes all commands, or needs the code of servers.
+    fn prefers_full_program(&self) -> bool {
+        match self {
+            CliCommand::Help(_) | CliCommand::Completions(_) | CliCommand::Man(_) => true,
+            CliCommand::Backup(backup) => backup.opens_backup(),
+            _ => false,
+        }
+    }
+
     /// Runs the command. Only an error in the inner `Result` may mean that the user has addressed the wrong server.
     fn run(self, global: &GlobalOptions, edition: &dyn Edition) -> Result<Result<(), CliError>, CliError> {
         let (format, client) = (global.output, || global.client());

@@ -11,10 +11,16 @@ use tidegate_console::global_options::GlobalOptions;
 use tidegate_spec::RemotePath;
 use tidegate_store::BackupMedium;
 
-/// The part of a program that needs the code of servers and agents. The default methods are those of the client.
+/// The part of a program that needs the code of servers and agents. The default methods add nothing.
 pub trait Edition {
     /// Returns what `--version` prints after the name.
     fn version(&self) -> &'static str;
+
+    /// Replaces this process with the full program, if this is the client and one is installed behind it. Call it before
+    /// anything is read or printed, because the full program starts the command again.
+    fn hand_over(&self) -> Result<(), CliError> {
+        Ok(())
+    }
 
     /// Adds the edition's own commands to the definition of the program.
     fn add_commands(&self, program: Command) -> Command {
@@ -59,15 +65,4 @@ pub trait Edition {
 /// A parsed command that an [`Edition`] has added.
 pub trait AddedCommand: Debug {
     fn run(self: Box<Self>, global: &GlobalOptions) -> Result<(), CliError>;
-}
-
-/// The client, which adds nothing.
-pub struct ClientEdition {
-    pub version: &'static str,
-}
-
-impl Edition for ClientEdition {
-    fn version(&self) -> &'static str {
-        self.version
-    }
 }

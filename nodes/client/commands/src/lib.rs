@@ -37,10 +37,13 @@ pub fn run(edition: &dyn edition::Edition) -> ExitCode {
     let workspace = cli.iter().flatten().find_map(|cli| cli.global.workspace.clone());
     match cli.and_then(|cli| cli.map_or(Ok(()), |cli| cli.run(edition))) {
         Ok(()) => ExitCode::SUCCESS,
-        Err(failure) => {
-            failure.print_in(workspace.as_deref());
-            error::report::write(&failure);
-            ExitCode::from(failure.code())
-        }
+        Err(failure) => report_failure(&failure, workspace.as_deref()),
     }
+}
+
+/// Prints the error of a command that has named `workspace`, and returns its exit code.
+pub fn report_failure(failure: &error::CliError, workspace: Option<&str>) -> ExitCode {
+    failure.print_in(workspace);
+    error::report::write(failure);
+    ExitCode::from(failure.code())
 }

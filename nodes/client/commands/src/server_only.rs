@@ -1,4 +1,4 @@
-//! Tells the users of the client where to get the commands that only the full program has.
+//! Tells the users of a client that is installed alone where to get the commands that only the full program has.
 
 use crate::args::TypedLine;
 use tidegate_console::error::CliError;
@@ -27,7 +27,7 @@ pub(crate) fn reject(line: &TypedLine<'_>) -> Result<(), CliError> {
 pub(crate) fn to_error(command: &str) -> CliError {
     let place = if cfg!(windows) { "on Linux or in WSL" } else { "on Linux" };
     CliError::Usage(format!(
-        "`tidegate {command}` needs the full program, and this is the client; install the Linux wheel or the Debian package \
+        "`tidegate {command}` needs the full program, and only the client is installed here; install the Linux wheel or the Debian package \
          {place} to get it (docs/start/install.md). To use an existing cluster from here, run `tidegate login`"
     ))
 }

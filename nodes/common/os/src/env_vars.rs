@@ -31,6 +31,8 @@ names! {
     TIDEGATE_ERROR_FORMAT;
     /// Internal: an existing file to which a failing command writes its error as JSON, for the Python package.
     TIDEGATE_ERROR_FILE;
+    /// Internal: the version of the client that hands its command to the full program.
+    TIDEGATE_CLIENT_VERSION;
     /// The data directory of `tidegate up`; same as `--data`.
     TIDEGATE_DATA;
     /// The data directory of `tidegate worker`; same as `--data`.

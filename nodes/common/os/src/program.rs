@@ -1,4 +1,6 @@
 //! Finds the file of this program, to start the program again: the file may have been replaced or deleted since.
+//!
+//! Packages install two programs below a prefix: the client as `bin/tidegate`, and the full program behind it.
 
 use std::path::{Path, PathBuf};
 use std::{env, io, process};
@@ -8,6 +10,22 @@ const GONE: &str = " (deleted)";
 
 /// The path of this program inside the containers of runs.
 pub const IN_CONTAINER: &str = "/run/tidegate-run/tidegate";
+
+/// The path of the full program below the prefix of an installation. Its processes keep the name `tidegate`.
+const FULL_PROGRAM: &str = "libexec/tidegate/tidegate";
+
+/// Returns the full program that is installed behind the file `command`, if there is one. `command` must not be a link.
+pub fn find_full_program(command: &Path) -> Option<PathBuf> {
+    let prefix = command.parent().filter(|folder| folder.ends_with("bin"))?.parent()?;
+    Some(prefix.join(FULL_PROGRAM)).filter(|full| full.is_file())
+}
+
+/// Returns the file that users start to run `program`: the client if one is installed in front of it, or else `program`.
+pub fn find_command(program: &Path) -> PathBuf {
+    let prefix = program.ancestors().nth(3).filter(|_| program.ends_with(FULL_PROGRAM));
+    let client = prefix.map(|prefix| prefix.join("bin/tidegate")).filter(|client| client.is_file());
+    client.unwrap_or_else(|| program.to_owned())
+}
 
 /// Returns the path of this program's file, which may be a newer release by now, or `None` if the file no longer
 /// exists.
@@ -49,4 +67,28 @@ pub fn current_program() -> io::Result<PathBuf> {
         return Ok(IN_CONTAINER.into());
     }
     Ok(find_installed_program()?.unwrap_or_else(running_program))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_two_programs_of_an_installation_find_each_other() {
+        let prefix = tempfile::tempdir().unwrap();
+        let install = |name: &str| {
+            let file = prefix.path().join(name);
+            std::fs::create_dir_all(file.parent().unwrap()).unwrap();
+            std::fs::write(&file, "").unwrap();
+            file
+        };
+        let full = install("libexec/tidegate/tidegate");
+        assert_eq!(find_command(&full), full);
+
+        let client = install("bin/tidegate");
+        assert_eq!(find_command(&full), client);
+        assert_eq!(find_full_program(&client), Some(full));
+        assert_eq!(find_command(&client), client);
+        assert_eq!(find_full_program(&install("downloads/tidegate")), None);
+    }
 }

@@ -51,19 +51,22 @@ pub fn find_tool(named: Option<&Path>, defaults: &[&str]) -> Option<PathBuf> {
     }
 }
 
-/// Finds the program `named` in a configuration or, if none is named, `uv`. Also looks beside this program, where the
+/// Finds the program `named` in a configuration or, if none is named, `uv`. Also looks beside the command `tidegate`, where the
 /// wheel installs `uv`, because that directory need not be in `PATH`.
 pub fn find_uv(named: Option<&Path>) -> Option<PathBuf> {
-    find_tool(named, &["uv"]).or_else(|| beside_this_program("uv").filter(|_| named.is_none()))
+    find_tool(named, &["uv"]).or_else(|| beside_command("uv").filter(|_| named.is_none()))
 }
 
-/// Finds `py-spy` in `PATH`, or else beside this program, where the wheel installs it.
+/// Finds `py-spy` in `PATH`, or else beside the command `tidegate`, where the wheel installs it.
 pub fn find_py_spy() -> Option<PathBuf> {
-    find_program(&["py-spy"]).or_else(|| beside_this_program("py-spy"))
+    find_program(&["py-spy"]).or_else(|| beside_command("py-spy"))
 }
 
-fn beside_this_program(name: &str) -> Option<PathBuf> {
-    Some(std::env::current_exe().ok()?.with_file_name(name)).filter(|file| is_executable(file))
+fn beside_command(name: &str) -> Option<PathBuf> {
+    let command = std::env::current_exe().ok()?;
+    #[cfg(target_os = "linux")]
+    let command = crate::program::find_command(&command);
+    Some(command.with_file_name(name)).filter(|file| is_executable(file))
 }
 
 /// Returns `true` if `file` is a file that this process may execute.

@@ -136,6 +136,17 @@ sleep() { :; }
         assert!(console.contains("joining failed with exit code 3"), "{console}");
     }
 
+    #[test]
+    fn an_image_that_has_the_full_program_behind_the_client_downloads_nothing() {
+        let console = boot(
+            r#"pod_end=; printf '#!/bin/sh\n[ "$1" = --version ] || exit 3\n' >tidegate
+            mkdir -p image/bin image/libexec/tidegate; install tidegate image/libexec/tidegate
+            echo client >image/bin/tidegate
+            command() { case $2 in tidegate) echo "$PWD/image/bin/tidegate" ;; sh) echo sh ;; *) false ;; esac; }"#,
+        );
+        assert!(console.contains("joining failed with exit code 3"), "{console}");
+    }
+
     /// Returns what is done to the NVMe `disks`, each with its model, its GiB and its content, for a `disk_gb` of 100.
     fn use_disks(disks: &[(&str, u64, &str)]) -> String {
         const MOCKS: &str = r#"

@@ -41,10 +41,12 @@ again() {
 
 # The digest proves the program, so the certificate need not.
 download() {
-  if own=$(command -v tidegate) && echo "$digest  $own" | sha256sum -c >/dev/null 2>&1; then
+  found=$(command -v tidegate) || found=
+  for own in "$found" "${found%/*}/../libexec/tidegate/tidegate"; do
+    echo "$digest  $own" | sha256sum -c >/dev/null 2>&1 || continue
     [ "$own" = "$program" ] || cp "$own" "$program"
     return
-  fi
+  done
   for server in $servers; do
     if command -v curl >/dev/null; then
       curl -fsSk --noproxy '*' --connect-timeout 10 -m 300 -o "$program" "$server/api/v1/program" || continue

@@ -160,9 +160,13 @@ pub(crate) fn read(edition: &dyn Edition) -> Result<Option<Cli>, CliError> {
         .and_then(|found| Cli::from_matches(found, edition).map_err(|error| error.format(&mut parser)));
     let error = match parsed {
         Ok(cli) => return Ok(Some(cli)),
-        Err(error) if error.kind() == ErrorKind::DisplayVersion => error.exit(),
         Err(error) => error,
     };
+    // The full program knows more commands, and lists them in its help and its tips.
+    edition.hand_over()?;
+    if error.kind() == ErrorKind::DisplayVersion {
+        error.exit();
+    }
     let documented = help::build_documented(edition);
     let typed = after_program(&args);
     let line = TypedLine::read(&documented, &typed);

@@ -125,6 +125,15 @@ struct GenerationSummary {
 }
 
 impl BackupCommand {
+    /// Returns `true` if the command reads a backup on this machine, for which it may need the code of servers.
+    pub(crate) fn opens_backup(&self) -> bool {
+        match self {
+            BackupCommand::Inspect(_) => true,
+            BackupCommand::Restore(args) => args.source.is_some(),
+            _ => false,
+        }
+    }
+
     pub(crate) fn run(
         self,
         format: OutputFormat,
