@@ -354,6 +354,7 @@ class RunSummary(TypedDict):
     stopped_early: NotRequired[bool]
     submitted_at: NotRequired[Timestamp | None]
     total_cost: NotRequired[float | None]
+    wait_details: NotRequired[list[Any]]
     wait_reason: NotRequired[str | None]
     waits_for: NotRequired[list[str]]
     warnings: NotRequired[list[str]]

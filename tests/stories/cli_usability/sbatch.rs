@@ -152,6 +152,28 @@ fn slurm_command_symlinks_support_submitit_and_snakemake_and_refuse_the_rest() -
     Ok(())
 }
 
+#[test]
+fn listed_jobs_have_the_fields_of_jobs_that_are_named() -> Result<()> {
+    let cluster = TestCluster::up()?;
+    let lines = r#"ended=$(sbatch --parsable --wait --comment first --wrap 'srun false; exit 3' || true)
+        tidegate quota set runs 0 --for-each-user >&2
+        held=$(sbatch --parsable --hold -t 90 --mem 20M --wrap true); array=$(sbatch --parsable -a 3,5 --wrap true)
+        later=$(sbatch --parsable -d afterok:$held --nice=100 --wrap true); ids=$ended,$held,$array,$later
+        show() {
+            squeue -h -t all -o '%i %j %P %T %r %l %m %E %k %y %Q %Z' "$@"
+            sacct -nP -o JobID,State,ExitCode,Timelimit,NodeList,AllocTRES,Start,TotalCPU,MaxRSS "$@"
+        }
+        show; echo =; show -j $ids"#;
+    let output = run_stdout(&cluster, &format!("{LINKS}\n{lines}"))?;
+    let [listed, named] = output.split("=\n").collect::<Vec<_>>()[..] else { panic!("{output}") };
+    assert_eq!(listed, named);
+    assert_contains(
+        listed,
+        &["AssocGrpJobsLimit", "JobHeldUser", "(unfulfilled)", " first ", ".0|FAILED|1:0"],
+    );
+    Ok(())
+}
+
 /// Asks about itself, submits its successor, and tries what its token must not do.
 const ASKS_AND_RESUBMITS: &str = r#"#!/bin/bash -e
 #SBATCH --time=10 --output=out --open-mode=append

@@ -63,13 +63,12 @@ impl JobFilter {
             jobs.extend(finder.find(&id)?.unwrap_or_default());
         }
         if self.ids.is_empty() {
-            for run in self.list_runs(&cluster.client)? {
-                let name = run.display_name.as_ref().unwrap_or(&run.name);
-                // Filter by name early too, because expanding an array into tasks costs extra requests.
-                if self.names.is_empty() || self.names.contains(name) {
-                    jobs.extend(JobRun::from_list(cluster, run).into_jobs()?);
-                }
-            }
+            let mut runs = self.list_runs(&cluster.client)?;
+            // Filter by name early too, because expanding an array into tasks costs extra requests.
+            runs.retain(|run| {
+                self.names.is_empty() || self.names.contains(run.display_name.as_ref().unwrap_or(&run.name))
+            });
+            jobs = JobRun::expand_list(cluster, runs)?;
         }
         self.select(jobs)
     }
@@ -127,7 +126,7 @@ impl JobFilter {
             // duplicates.
             let states =
                 RunState::ALL.iter().filter(|state| !state.is_over()).map(RunState::to_string).collect();
-            selections.push(RunSelection { states, details: true, ..all });
+            selections.push(RunSelection { states, reasons: true, ..all });
         }
         let ended_since = self.history.map_or(0, |history| history.ended_since);
         let mut runs = BTreeMap::new();
@@ -257,12 +256,9 @@ impl<'a> JobFinder<'a> {
     /// Finds the tasks of an array that was submitted as one run for each.
     fn fetch_split_array(&self, id: &str) -> Result<Option<Vec<SlurmJob>>, ClientError> {
         let selection = RunSelection { text: Some(format!("{id}_")), ..RunSelection::default() };
-        let mut jobs = Vec::new();
-        for run in all_pages(&|cursor| self.cluster.client.runs(&selection, 1000, cursor))? {
-            if split_task_name(&run.name).is_some_and(|(array, _)| array == id) {
-                jobs.extend(JobRun::from_list(self.cluster, run).into_jobs()?);
-            }
-        }
+        let mut runs = all_pages(&|cursor| self.cluster.client.runs(&selection, 1000, cursor))?;
+        runs.retain(|run| split_task_name(&run.name).is_some_and(|(array, _)| array == id));
+        let mut jobs = JobRun::expand_list(self.cluster, runs)?;
         jobs.compact_sort_by_key(|job| job.task.as_ref().map(|task| task.index));
         Ok(Some(jobs).filter(|jobs| !jobs.is_empty()))
     }

@@ -9,6 +9,7 @@ mod efficiency;
 mod jobs;
 mod json;
 mod launcher;
+mod listing;
 mod machines;
 mod policy;
 mod record;

@@ -1,11 +1,13 @@
 //! The record of a job, which all of Slurm's commands print from. Each task of an array is a job.
 //!
-//! A list of runs has a job's name and state. Everything else is fetched when a field first needs it.
+//! A list of runs has a job's name and state. Everything else is fetched when a field first needs it, for
+//! many jobs of the list at once.
 
 mod names;
 mod waiting;
 
 use super::SCRIPT_PROPERTY;
+use super::listing::RunListing;
 use super::machines::{
     SlurmCluster, fetch_once, find_gpu_type, format_gpu_model, format_gres_prefix, name_machine,
 };
@@ -14,7 +16,7 @@ use serde_json::Value;
 use std::cell::OnceCell;
 use std::path::Path;
 use std::rc::Rc;
-use tidegate_api::{AttemptView, DependsOnName, ElementView, Reason, RunDetails, RunState, RunSummary};
+use tidegate_api::{AttemptView, DependsOnName, ElementView, RunDetails, RunState, RunSummary};
 use tidegate_client::{Client, ClientError};
 use tidegate_console::paging::all_pages;
 use tidegate_spec::{ArrayIndices, compress_host_list};
@@ -51,11 +53,16 @@ pub(crate) const STATES: [SlurmState; 10] = [
 pub(crate) struct JobRun {
     pub(crate) cluster: Rc<SlurmCluster>,
     pub(crate) summary: RunSummary,
-    details: OnceCell<RunDetails>,
-    /// The kinds of reasons for which it waits.
-    waits_for: OnceCell<Vec<String>>,
-    reasons: OnceCell<Vec<Reason>>,
+    source: JobOrigin,
     estimated_start: OnceCell<Option<u64>>,
+}
+
+/// Where a run's details and the reasons for its wait come from.
+enum JobOrigin {
+    /// The run was in a list, which has its reasons.
+    Listed { listing: Rc<RunListing>, details: OnceCell<Box<RunDetails>> },
+    /// The run was fetched by its name.
+    Named { details: Box<RunDetails>, reasons: OnceCell<Vec<Value>> },
 }
 
 /// A job's place in its array.
@@ -86,32 +93,34 @@ pub(crate) fn split_task_name(name: &str) -> Option<(&str, u32)> {
 }
 
 impl JobRun {
-    pub(crate) fn from_list(cluster: &Rc<SlurmCluster>, summary: RunSummary) -> JobRun {
-        let waits_for = summary.waits_for.clone().into();
-        JobRun {
-            cluster: cluster.clone(),
-            summary,
-            details: OnceCell::new(),
-            waits_for,
-            reasons: OnceCell::new(),
-            estimated_start: OnceCell::new(),
+    /// Returns the jobs of listed `runs`.
+    pub(crate) fn expand_list(
+        cluster: &Rc<SlurmCluster>,
+        runs: Vec<RunSummary>,
+    ) -> Result<Vec<SlurmJob>, ClientError> {
+        let listing = Rc::new(RunListing::new(&runs));
+        let mut jobs = Vec::new();
+        for summary in runs {
+            let source = JobOrigin::Listed { listing: listing.clone(), details: OnceCell::new() };
+            let run = JobRun { cluster: cluster.clone(), summary, source, estimated_start: OnceCell::new() };
+            jobs.extend(run.into_jobs()?);
         }
+        Ok(jobs)
     }
 
     pub(crate) fn from_details(cluster: &Rc<SlurmCluster>, details: RunDetails) -> JobRun {
         let summary = details.summary.clone();
-        JobRun {
-            cluster: cluster.clone(),
-            summary,
-            details: details.into(),
-            waits_for: OnceCell::new(),
-            reasons: OnceCell::new(),
-            estimated_start: OnceCell::new(),
-        }
+        let source = JobOrigin::Named { details: Box::new(details), reasons: OnceCell::new() };
+        JobRun { cluster: cluster.clone(), summary, source, estimated_start: OnceCell::new() }
     }
 
     fn fetch_details(&self) -> Result<&RunDetails, ClientError> {
-        fetch_once(&self.details, || self.cluster.client.run(&self.summary.name, None))
+        match &self.source {
+            JobOrigin::Listed { listing, details } => Ok(fetch_once(details, || {
+                listing.take_details(&self.cluster.client, &self.summary).map(Box::new)
+            })?),
+            JobOrigin::Named { details, .. } => Ok(details),
+        }
     }
 
     /// Returns the run's one job, or the tasks of an array.
@@ -136,8 +145,11 @@ impl JobRun {
     fn list_jobs(self) -> Result<Vec<SlurmJob>, ClientError> {
         let run = Rc::new(self);
         let RunSummary { name, count, .. } = &run.summary;
-        let has_indices =
-            run.details.get().is_some_and(|details| !details.job["tidegate"]["array"].is_null());
+        let known = match &run.source {
+            JobOrigin::Listed { details, .. } => details.get(),
+            JobOrigin::Named { details, .. } => Some(details),
+        };
+        let has_indices = known.is_some_and(|details| !details.job["tidegate"]["array"].is_null());
         if *count == 1 && !has_indices {
             return Ok(vec![SlurmJob::from_whole_run(&run, &[])]);
         }

@@ -186,6 +186,10 @@ pub struct RunSummary {
     /// only in lists with `details`, for the first 100 waiting runs of a page.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub waits_for: Vec<String>,
+    /// The `details` of each reason in the run's explanation. Present only in lists with `reasons`, for the first 100
+    /// waiting runs of a page.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub wait_details: Vec<serde_json::Value>,
     /// The most informative of the reasons in `waits_for`, as a sentence.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub wait_reason: Option<String>,

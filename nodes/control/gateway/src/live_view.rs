@@ -35,16 +35,17 @@ pub(crate) fn children(core: &Core, run: RunId) -> Option<ElementCounts> {
 /// Loads the dependencies of `run` that the core still knows. Lists of runs omit dependencies, because there can be
 /// many.
 pub(crate) async fn load_dependencies(app: &App, run: RunId) -> Result<Vec<AfterView>, ApiError> {
-    app.read(move |core| {
-        let view = |(id, on): &(RunId, DependsOn)| {
-            let (name, ending) = core.state().prerequisite(*id)?;
-            let ended = ending.map(vocabulary::ending_state);
-            Some(AfterView { run: name.to_owned(), on: vocabulary::depends_on(*on), ended })
-        };
-        let settings = core.state().run(run).and_then(|run| run.terms.as_ref());
-        settings.iter().flat_map(|settings| &settings.after).filter_map(view).collect()
-    })
-    .await
+    app.read(move |core| list_dependencies(core, run)).await
+}
+
+pub(crate) fn list_dependencies(core: &Core, run: RunId) -> Vec<AfterView> {
+    let view = |(id, on): &(RunId, DependsOn)| {
+        let (name, ending) = core.state().prerequisite(*id)?;
+        let ended = ending.map(vocabulary::ending_state);
+        Some(AfterView { run: name.to_owned(), on: vocabulary::depends_on(*on), ended })
+    };
+    let settings = core.state().run(run).and_then(|run| run.terms.as_ref());
+    settings.iter().flat_map(|settings| &settings.after).filter_map(view).collect()
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -64,7 +65,11 @@ pub(crate) enum ElementPosition {
 }
 
 pub(crate) async fn load_position(app: &App, slot: Slot) -> Result<ElementPosition, ApiError> {
-    app.read(move |core| match core.state().element(slot) {
+    app.read(move |core| find_position(core, slot)).await
+}
+
+pub(crate) fn find_position(core: &Core, slot: Slot) -> ElementPosition {
+    match core.state().element(slot) {
         Some(ElementState::Waiting(_)) => ElementPosition::Waiting,
         Some(ElementState::Placed(fence)) => match core.state().attempt(fence) {
             Some(attempt) => ElementPosition::Placed {
@@ -84,8 +89,7 @@ pub(crate) async fn load_position(app: &App, slot: Slot) -> Result<ElementPositi
             ElementPosition::Waiting
         }
         Some(ElementState::Ended(_)) | None => ElementPosition::Over,
-    })
-    .await
+    }
 }
 
 /// Interruptions of an element that has not ended.

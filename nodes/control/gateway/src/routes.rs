@@ -92,7 +92,7 @@ fn by_role() -> Vec<Route> {
             tracked::curves::list, tracked::experiments::list, tracked::experiments::list_keys,
             schedules::list_statuses, schedules::get_status,
             endpoints::status::list, endpoints::status::show, endpoints::series::show, endpoints::example::show,
-            tree::get_tree, runs::trials::list, teams::list, shares::list,
+            show::records::list, tree::get_tree, runs::trials::list, teams::list, shares::list,
             runs::artifacts::list, runs::artifacts::show_file, runs::resubmit::show_job, models::show_file,
             assets::data::get_lineage, assets::data::files::list, assets::data::files::get_content,
         ],

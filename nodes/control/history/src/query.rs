@@ -135,6 +135,14 @@ impl RunHistory {
     /// When the database or the blob store cannot be read.
     pub fn load_body(&self, run: RunId) -> Result<Option<Vec<u8>>, HistoryError> {
         let Some(row) = self.run(run)? else { return Ok(None) };
+        self.load_body_of(&row)
+    }
+
+    /// Like [`load_body`](Self::load_body), for a run that was already read.
+    ///
+    /// # Errors
+    /// When the blob store cannot be read.
+    pub fn load_body_of(&self, row: &RunRow) -> Result<Option<Vec<u8>>, HistoryError> {
         Ok(self.inner.blobs.get(&row.submit.digest.into())?)
     }
 

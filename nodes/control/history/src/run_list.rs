@@ -131,7 +131,9 @@ impl RunHistory {
         let run = conditions.bind(0);
         conditions.add(&format!("r.run = {run}"));
         let items = self.inner.readers.read(|db| {
-            let mut one = db.prepare_cached(&run_query(&conditions.text))?;
+            // Without a transaction, each query would lock the database anew.
+            let transaction = db.unchecked_transaction()?;
+            let mut one = transaction.prepare_cached(&run_query(&conditions.text))?;
             let mut items = Vec::new();
             for run in runs {
                 if let Some(value) = conditions.values.last_mut() {

@@ -27,14 +27,27 @@ pub struct RunSelection {
     pub mine: bool,
     /// Whether to also return each run's command and the reason why it waits.
     pub details: bool,
+    /// Whether to also return the details of the reasons why runs wait.
+    pub reasons: bool,
     /// Whether to also list steps and other child runs.
     pub children: bool,
 }
 
 impl RunSelection {
     fn filter(&self) -> Vec<(&'static str, String)> {
-        let RunSelection { states, since, experiment, pool, text, tag, owner, mine, children, details: _ } =
-            self.clone();
+        let RunSelection {
+            states,
+            since,
+            experiment,
+            pool,
+            text,
+            tag,
+            owner,
+            mine,
+            children,
+            details: _,
+            reasons: _,
+        } = self.clone();
         present([
             ("state", (!states.is_empty()).then(|| states.join(","))),
             ("since", since),
@@ -161,9 +174,16 @@ impl Client {
         query.extend(present([
             ("limit", Some(limit.to_string())),
             ("details", which.details.then(|| "true".to_owned())),
+            ("reasons", which.reasons.then(|| "true".to_owned())),
             ("cursor", cursor),
         ]));
         self.get("/runs", &query)
+    }
+
+    /// Returns the job, settings, dependencies and attempts of each known run among `names`. The list ends early if the
+    /// jobs are large.
+    pub fn run_records(&self, names: &[&str]) -> Result<Vec<RunDetails>, ClientError> {
+        Ok(self.get::<Page<RunDetails>>("/runs:records", &[("names", names.join(","))])?.items)
     }
 
     pub fn count_runs(&self, which: &RunSelection) -> Result<u64, ClientError> {

@@ -76,6 +76,7 @@ impl RunListArgs {
             owner: self.owner.clone(),
             mine: self.mine,
             details: !self.quiet,
+            reasons: false,
             children: self.children,
         };
         let page = client.runs(&filters, self.limit.unwrap_or(LIMIT), self.cursor.clone())?;

@@ -1,11 +1,11 @@
 //! Why a job waits and when it is expected to start, in Slurm's words.
 
-use super::{CANCELLED, PENDING, SlurmJob};
+use super::{CANCELLED, JobOrigin, PENDING, SlurmJob};
 use crate::MISSED_PROPERTY;
 use crate::machines::fetch_once;
 use crate::times::now;
 use serde_json::Value;
-use tidegate_api::{DependsOnName, Reason, RunState};
+use tidegate_api::{DependsOnName, RunState};
 use tidegate_client::ClientError;
 
 /// Slurm's reason for the kinds of reasons that a run's explanation has, the most telling first. The rest are `Resources`.
@@ -38,8 +38,16 @@ fn name_limit(key: &Value) -> Option<&'static str> {
 }
 
 impl SlurmJob {
-    fn fetch_reasons(&self) -> Result<&Vec<Reason>, ClientError> {
-        fetch_once(&self.run.reasons, || Ok(self.client().wait_reasons(&self.summary().name)?.advice.reasons))
+    /// Returns the details of each reason for which the job waits.
+    fn fetch_reasons(&self) -> Result<&[Value], ClientError> {
+        let JobOrigin::Named { reasons, .. } = &self.run.source else {
+            return Ok(&self.summary().wait_details);
+        };
+        let fetch = || {
+            let explanation = self.client().wait_reasons(&self.summary().name)?;
+            Ok(explanation.advice.reasons.into_iter().map(|reason| reason.details).collect())
+        };
+        Ok(fetch_once(reasons, fetch)?)
     }
 
     pub(super) fn find_wait_reason(&self) -> Result<&'static str, ClientError> {
@@ -49,33 +57,25 @@ impl SlurmJob {
         if self.summary().deferred_until.is_some() {
             return Ok(if self.find_reservation()?.is_some() { "Reservation" } else { "BeginTime" });
         }
-        let kinds = fetch_once(&self.run.waits_for, || {
-            Ok(self
-                .fetch_reasons()?
-                .iter()
-                .filter_map(|one| one.details["reason"].as_str())
-                .map(str::to_owned)
-                .collect())
-        })?;
+        let reasons = self.fetch_reasons()?;
         let mut known =
             REASONS.iter().flat_map(|(kinds, name)| kinds.split(' ').map(move |kind| (kind, *name)));
-        let Some((kind, name)) = known.find(|(kind, _)| kinds.iter().any(|own| own == kind)) else {
-            return Ok(match kinds.as_slice() {
+        let found = known.find_map(|(kind, name)| {
+            Some((kind, name, reasons.iter().find(|details| details["reason"] == kind)?))
+        });
+        let Some((kind, name, details)) = found else {
+            return Ok(match reasons {
                 [] => "None",
                 // Beside another reason, this one only says which machines the job's partition or list has.
-                [only] if only == "named_machines" => "ReqNodeNotAvail",
+                [only] if only["reason"] == "named_machines" => "ReqNodeNotAvail",
                 _ => "Resources",
             });
         };
-        if kind != "booked" && kind != "run_quota" {
-            return Ok(name);
-        }
-        let details =
-            self.fetch_reasons()?.iter().map(|one| &one.details).find(|details| details["reason"] == kind);
-        let exact = details.and_then(|details| match kind {
+        let exact = match kind {
             "booked" => details["holder"].is_null().then_some("ReqNodeNotAvail, Reserved for maintenance"),
-            _ => name_limit(&details["key"]),
-        });
+            "run_quota" => name_limit(&details["key"]),
+            _ => None,
+        };
         Ok(exact.unwrap_or(name))
     }
 

@@ -17,7 +17,7 @@ use tidegate_scheduler::access::principal;
 use tidegate_scheduler::ids::RunId;
 
 /// The routes that only the token of a batch script may call.
-const FOR_BATCH_SCRIPTS: [(&str, &str); 17] = [
+const FOR_BATCH_SCRIPTS: [(&str, &str); 18] = [
     ("GET", "/api/v1/teams"),
     ("GET", "/api/v1/bookings"),
     ("GET", "/api/v1/shares"),
@@ -25,6 +25,7 @@ const FOR_BATCH_SCRIPTS: [(&str, &str); 17] = [
     ("GET", "/api/v1/usage"),
     ("GET", "/api/v1/gpus"),
     ("GET", "/api/v1/runs"),
+    ("GET", "/api/v1/runs:records"),
     ("GET", "/api/v1/pools"),
     ("GET", "/api/v1/pools/{name}"),
     ("GET", "/api/v1/nodes"),

@@ -148,3 +148,50 @@ fn events_identify_array_elements_by_their_indices() {
     assert_eq!(events["items"][0]["text"], "queued again (element 11)");
     assert_eq!(events["items"][1]["text"], "elements 10 to 13 cancelled in the queue");
 }
+
+#[test]
+fn records_and_listed_reasons_agree_with_the_routes_of_one_run() {
+    let server = with_runs();
+    let mut waiting = job();
+    waiting["description"] = "from https://ann:hunter2@example.com".into();
+    waiting["tidegate"] = json!({"after": ["a"], "priority": 70});
+    assert_eq!(server.post("/runs", &json!({"name": "e", "job": waiting})).status, 201);
+
+    let records = server.get("/runs:records?names=e,none,d,a");
+    assert!(!records.text.contains("hunter2"), "{records:?}");
+    let shown = ["e", "d", "a"].map(|name| {
+        let mut run = server.get(&format!("/runs/{name}")).json();
+        run.as_object_mut().unwrap().retain(|key, _| key != "save_count" && key != "outputs_removed_after");
+        run
+    });
+    assert_eq!(records.json()["items"], json!(shown));
+    assert_eq!(shown[0]["after"][0]["run"], "a");
+    assert_eq!(server.get(&format!("/runs:records?names={}", ",".repeat(1000))).problem(), "bad-request");
+
+    let mut cursor = String::new();
+    for name in ["e", "b", "a"] {
+        let page = server.get(&format!("/runs?reasons=true&state=Queued&limit=1{cursor}")).json();
+        let explained = server.get(&format!("/runs/{name}/explain?reasons_only=true")).json();
+        let mut details: Value =
+            explained["reasons"].as_array().unwrap().iter().map(|reason| reason["details"].clone()).collect();
+        // On a later page, the position follows from ranks: all three elements of `c` come before `a`.
+        if name == "a" {
+            details[0]["ahead"] = 3.into();
+        }
+        assert_eq!(page["items"][0]["wait_details"], details, "{name}");
+        cursor = format!("&cursor={}", page["next_cursor"].as_str().unwrap());
+    }
+}
+
+#[test]
+fn records_of_large_jobs_end_early() {
+    let server = TestGateway::with_pool();
+    let names: Vec<String> = (0..80).map(|number| format!("r{number}")).collect();
+    let mut large = job();
+    large["command"] = format!("echo {}", "x".repeat(60_000)).into();
+    for name in &names {
+        assert_eq!(server.post("/runs", &json!({"name": name, "job": large})).status, 201);
+    }
+    let records = server.get(&format!("/runs:records?names={}", names.join(","))).json();
+    assert_eq!(records["items"].as_array().unwrap().len(), 70);
+}

@@ -14,6 +14,7 @@ use crate::live_view::{self, LiveRun};
 use crate::problem::{self, ApiError, ApiResult};
 use crate::routes::parameters;
 use actix_web::{HttpResponse, get, web};
+use details::PagePlace;
 use run_search::RunSearch;
 use selection::{RunFilterQuery, SelectedRuns};
 use serde::Deserialize;
@@ -35,6 +36,9 @@ pub(crate) struct RunListQuery {
     /// Adds `command`, `command_inputs`, `steps`, `waits_for`, `wait_reason`, `starts_in_ms`, `warnings` and `total_cost`, which takes longer.
     #[serde(default)]
     details: bool,
+    /// Adds `wait_details`, which is quicker than `details`.
+    #[serde(default)]
+    reasons: bool,
     /// Largest number of runs per page: 1 to 1000, 100 if absent.
     limit: Option<usize>,
     /// `next_cursor` of the previous page. Every page but the last one is full.
@@ -64,8 +68,12 @@ pub(crate) async fn list(
         let selected = SelectedRuns::find(&app, &caller, &filter).await?;
         list_sorted(&app, selected, filter.parse_states()?, sort.to_owned(), cursor, limit).await?
     };
+    let place = if cursor.is_none() { PagePlace::First } else { PagePlace::Later };
     if query.details {
-        details::add(&app, &caller, &mut found).await?;
+        details::add(&app, &caller, &mut found, place).await?;
+    }
+    if query.reasons {
+        details::add_reasons(&app, &mut found, place).await?;
     }
     if query.last_errors {
         details::add_last_errors(&app, &mut found).await?;

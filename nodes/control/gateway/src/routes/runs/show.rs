@@ -1,5 +1,6 @@
 //! Shows a run in full.
 
+pub(crate) mod records;
 mod vm;
 
 use super::defaults::list_defaults;
@@ -420,6 +421,7 @@ pub(crate) fn summary(run: &LiveRun, row: &RunRow) -> RunSummary {
         command_inputs: BTreeMap::new(),
         last_error: None,
         waits_for: Vec::new(),
+        wait_details: Vec::new(),
         wait_reason: None,
         starts_in_ms: None,
         total_cost: None,

@@ -11,7 +11,7 @@ use std::collections::BTreeMap;
 use tidegate_api::{BlockageSubject, RunState, RunSummary};
 use tidegate_reconcile::runs::costs;
 use tidegate_reconcile::trees::pipeline::plan_of_run;
-use tidegate_scheduler::forecast::{self, Audience, Blocker, IndexedFork};
+use tidegate_scheduler::forecast::{self, Audience, Blocker, Fork, IndexedFork};
 use tidegate_scheduler::ids::{RunId, Slot};
 use tidegate_scheduler::time::Millis;
 
@@ -21,10 +21,29 @@ const MAX_EXPLAINED: usize = 100;
 /// The budget for the estimates of one list. It is small, because clients poll lists.
 const FORECAST_STEPS: u64 = 2000;
 
+/// Where a page lies in its list.
+#[derive(Clone, Copy)]
+pub(super) enum PagePlace {
+    First,
+    Later,
+}
+
+impl PagePlace {
+    /// Indexes `fork` for a page whose first waiting run is `first`. Finding a position by shares walks through the
+    /// queue, so a list does that once, and not for each page. Other positions follow from ranks.
+    fn index_fork(self, fork: Fork, first: RunId) -> IndexedFork {
+        match self {
+            PagePlace::First => IndexedFork::around(fork, first),
+            PagePlace::Later => IndexedFork::of(fork),
+        }
+    }
+}
+
 pub(super) async fn add(
     app: &App,
     caller: &Caller,
     runs: &mut [(RunId, RunSummary)],
+    place: PagePlace,
 ) -> Result<(), ApiError> {
     let ids: Vec<RunId> = runs.iter().map(|(id, _)| *id).collect();
     for ((_, run), cost) in runs.iter_mut().zip(costs::load_for_runs(app, ids.clone()).await?) {
@@ -52,16 +71,13 @@ pub(super) async fn add(
     for (_, run) in runs.iter_mut() {
         run.warnings = app.controller.blockage_warnings(&BlockageSubject::run(&run.workspace, &run.name));
     }
-    let waits = |run: &RunSummary| {
-        run.elements.queued > 0 || run.children.is_some_and(|children| children.queued > 0)
-    };
-    let waiting: Vec<_> = runs.iter_mut().filter(|(_, run)| waits(run)).take(MAX_EXPLAINED).collect();
+    let waiting = select_explained(runs);
     let ids: Vec<RunId> = waiting.iter().map(|(id, _)| *id).collect();
     let Some(&first) = ids.first() else { return Ok(()) };
     let fork = app.read(forecast_fork).await?;
     let state = fork.state().fork();
     let explained =
-        run_blocking(move || Ok::<_, ApiError>(explain_waits(IndexedFork::around(fork, first), ids)));
+        run_blocking(move || Ok::<_, ApiError>(explain_waits(place.index_fork(fork, first), ids)));
     for ((id, run), WaitExplanation { reasons, main, starts_in }) in waiting.into_iter().zip(explained.await?)
     {
         run.waits_for = reasons.iter().filter_map(kind).collect();
@@ -72,6 +88,46 @@ pub(super) async fn add(
     Ok(())
 }
 
+/// Adds only the reasons why runs wait, which needs neither their jobs nor a simulation.
+pub(super) async fn add_reasons(
+    app: &App,
+    runs: &mut [(RunId, RunSummary)],
+    place: PagePlace,
+) -> Result<(), ApiError> {
+    let waiting = select_explained(runs);
+    let ids: Vec<RunId> = waiting.iter().map(|(id, _)| *id).collect();
+    let Some(&first) = ids.first() else { return Ok(()) };
+
+    let fork = app.read(forecast_fork).await?;
+    let explained = run_blocking(move || {
+        let mut present = place.index_fork(fork, first);
+        Ok::<_, ApiError>(ids.into_iter().map(|id| find_reasons(&mut present, id)).collect::<Vec<_>>())
+    });
+    for ((_, run), (_, reasons)) in waiting.into_iter().zip(explained.await?) {
+        run.wait_details = reasons.iter().map(|reason| json!(reason)).collect();
+    }
+    Ok(())
+}
+
+/// Returns the waiting runs for which a page has reasons.
+fn select_explained(runs: &mut [(RunId, RunSummary)]) -> Vec<&mut (RunId, RunSummary)> {
+    let waits = |run: &RunSummary| {
+        run.elements.queued > 0 || run.children.is_some_and(|children| children.queued > 0)
+    };
+    runs.iter_mut().filter(|(_, run)| waits(run)).take(MAX_EXPLAINED).collect()
+}
+
+/// Returns the run that stands for `id`, and why it waits. A parent is represented by the child that delays it.
+fn find_reasons(present: &mut IndexedFork, id: RunId) -> (RunId, Vec<Blocker>) {
+    let reasons = forecast::reasons(present, id);
+    if reasons.is_empty()
+        && let Some(child) = forecast::holding_run(present.state(), id, &[])
+    {
+        return (child, forecast::reasons(present, child));
+    }
+    (id, reasons)
+}
+
 /// Why a listed run waits.
 struct WaitExplanation {
     reasons: Vec<Blocker>,
@@ -80,19 +136,9 @@ struct WaitExplanation {
     starts_in: Option<Millis>,
 }
 
-/// Returns why each of `runs` waits, and when it should start. A parent is represented by the child that delays it.
+/// Returns why each of `runs` waits, and when it should start.
 fn explain_waits(mut present: IndexedFork, runs: Vec<RunId>) -> Vec<WaitExplanation> {
-    let mut explained = Vec::new();
-    for mut id in runs {
-        let mut reasons = forecast::reasons(&mut present, id);
-        if reasons.is_empty()
-            && let Some(child) = forecast::holding_run(present.state(), id, &[])
-        {
-            id = child;
-            reasons = forecast::reasons(&mut present, child);
-        }
-        explained.push((id, reasons));
-    }
+    let explained: Vec<_> = runs.into_iter().map(|id| find_reasons(&mut present, id)).collect();
     let ids = explained.iter().map(|(id, _)| *id).collect();
     let starts = forecast::forecast_starts(&present, &ids, FORECAST_STEPS);
     let explain = |(id, reasons): (RunId, Vec<Blocker>)| WaitExplanation {
