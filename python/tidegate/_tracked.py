@@ -11,6 +11,8 @@ from .errors import Refused, UsageError
 
 #: The most runs that the server sends at once.
 PAGE = 1000
+#: The points that one request reads, unless a single metric has more.
+POINTS_PER_REQUEST = 50_000
 STATUSES = {"queued": "SCHEDULED", "running": "RUNNING", "completed": "FINISHED", "failed": "FAILED", "canceled": "KILLED"}
 UNIT_SECONDS = {"s": 1, "m": 60, "h": 3600, "d": 86_400, "w": 604_800}
 
@@ -47,10 +49,29 @@ async def list_metrics(link: Link, names: Sequence[str], keys: Sequence[str]) ->
     items = []
     for run in runs:
         points: dict[str, Any] = {}
-        for key in (key for key in run["metrics"] if not keys or key in keys):
-            points |= (await link.request_json("GET", f"/tracked-runs/{segment(run['id'])}/metrics", {"key": key}))["metrics"]
+        for group in _group_keys(run["metrics"], set(keys or run["metrics"])):
+            query = {"first_key": group[0], "last_key": group[-1]}
+            found = (await link.request_json("GET", f"/tracked-runs/{segment(run['id'])}/metrics", query))["metrics"]
+            points |= {key: found.get(key, []) for key in group}
         items.append({"label": run["label"], "name": run["name"], "metrics": points})
     return {"items": items}
+
+
+def _group_keys(summaries: Mapping[str, Any], wanted: set[str]) -> list[list[str]]:
+    """Splits the wanted metrics into groups of neighbours, each of which one request fetches as a range."""
+    groups: list[list[str]] = []
+    space = 0
+    for key in sorted(summaries):
+        count = summaries[key]["count"]
+        if key not in wanted:
+            space = 0
+        elif groups and count <= space:
+            groups[-1].append(key)
+            space -= count
+        else:
+            groups.append([key])
+            space = POINTS_PER_REQUEST - count
+    return groups
 
 
 async def _search(link: Link, query: Mapping[str, object], limit: int | None) -> list[Any]:

@@ -191,6 +191,11 @@ fn exports_contain_every_metric_point_and_charts_stay_small() -> Result<()> {
         cluster.json(["run", "metrics", &id, "--key", "odd"])?["items"][0]["metrics"]["odd"][1]["value"],
         "NaN"
     );
+    // One request for all metrics gives the same rows as one for each.
+    let all = run(&format!("run|metrics|{id}|--csv"))?;
+    assert_eq!((all.len(), &all[301..1801]), (1805, &points[1..]));
+    let some = run(&format!("run|metrics|{id}|--key|class10|--key|class0|--key|odd|--csv"))?;
+    assert_eq!(some, [&all[..2], &all[3..4], &all[1801..]].concat());
     cluster.tidegate(["run", "metrics", &id, "--key", "los"])?.ended_with(2)?;
     let listed = cluster.tidegate(["list", "--csv"])?.succeeded()?.stdout;
     assert!(

@@ -19,4 +19,4 @@ mod tracking;
 pub use access::AuditSelection;
 pub use capacity::NodeSelection;
 pub use runs::RunSelection;
-pub use tracking::TrackedSelection;
+pub use tracking::{PointSelection, TrackedSelection};

@@ -46,7 +46,7 @@ mod upload;
 mod websocket;
 
 pub use blob_download::{BlobDownload, SharedServerBlobs};
-pub use calls::{AuditSelection, NodeSelection, RunSelection, TrackedSelection};
+pub use calls::{AuditSelection, NodeSelection, PointSelection, RunSelection, TrackedSelection};
 pub use choice::ClusterChoice;
 pub use client::Client;
 pub use context::{Context, Contexts, user_folder};

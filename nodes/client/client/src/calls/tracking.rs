@@ -20,6 +20,45 @@ pub struct TrackedSelection {
     pub order_by: Option<String>,
 }
 
+/// The points of a metric that are fetched.
+#[derive(Debug, Clone, Copy)]
+pub enum PointSelection {
+    /// All points that no later attempt has replaced.
+    Effective,
+    /// All points, including the replaced ones.
+    OfAllAttempts,
+    /// At most this many of the effective points, including the minima and maxima.
+    AtMost(usize),
+}
+
+/// The number of stored points that one request reads, unless a single metric has more.
+const POINTS_PER_REQUEST: u64 = 50_000;
+
+/// Splits the wanted ones of sorted `metrics`, each with its number of points, into groups of neighbours that one
+/// request can fetch as a range.
+fn group_keys<'a>(
+    metrics: impl Iterator<Item = (&'a str, u64)>,
+    is_wanted: impl Fn(&str) -> bool,
+) -> Vec<Vec<&'a str>> {
+    let mut groups: Vec<Vec<&str>> = Vec::new();
+    // The number of points that the last group can still take.
+    let mut space = 0;
+    for (key, count) in metrics {
+        if !is_wanted(key) {
+            space = 0;
+        } else if let Some(group) = groups.last_mut()
+            && count <= space
+        {
+            group.push(key);
+            space -= count;
+        } else {
+            groups.push(vec![key]);
+            space = POINTS_PER_REQUEST.saturating_sub(count);
+        }
+    }
+    groups
+}
+
 impl Client {
     /// Lists one page of tracked runs: jobs, their elements, and runs that were logged from elsewhere. `cursor` is the
     /// `next_cursor` of the previous page.
@@ -74,28 +113,34 @@ impl Client {
         Ok(page.items)
     }
 
-    /// Returns the points of the metric `key`, ordered by step. With `max_points`, returns at most that many, including
-    /// the minima and maxima.
-    pub fn metric_points(
+    /// Calls `visit` with the points of each metric of `run` that `is_wanted`, in the order of keys. Points are ordered
+    /// by step. Neighbouring metrics share a request, and only the points of one request are in memory at a time.
+    pub fn visit_metrics<E: From<ClientError>>(
         &self,
-        run: &str,
-        key: &str,
-        max_points: Option<usize>,
-    ) -> Result<Vec<MetricPoint>, ClientError> {
-        self.fetch_points(
-            run,
-            &present([("key", Some(key.to_owned())), ("max_points", max_points.map(|max| max.to_string()))]),
-        )
-    }
+        run: &TrackedRun,
+        is_wanted: impl Fn(&str) -> bool,
+        which: PointSelection,
+        mut visit: impl FnMut(&str, Vec<MetricPoint>) -> Result<(), E>,
+    ) -> Result<(), E> {
+        let path = format!("/tracked-runs/{}/metrics", segment(&run.id));
+        let counts = run.metrics.iter().map(|(key, summary)| (key.as_str(), summary.count));
+        for keys in group_keys(counts, is_wanted) {
+            let mut query = present([
+                ("first_key", keys.first().map(|key| (*key).to_owned())),
+                ("last_key", keys.last().map(|key| (*key).to_owned())),
+            ]);
+            match which {
+                PointSelection::Effective => {}
+                PointSelection::OfAllAttempts => query.push(("replaced", true.to_string())),
+                PointSelection::AtMost(max) => query.push(("max_points", max.to_string())),
+            }
 
-    /// Returns all points of the metric `key`, ordered by step, including those that a later attempt has replaced.
-    pub fn points_of_all_attempts(&self, run: &str, key: &str) -> Result<Vec<MetricPoint>, ClientError> {
-        self.fetch_points(run, &[("key", key.to_owned()), ("replaced", true.to_string())])
-    }
-
-    fn fetch_points(&self, run: &str, query: &[(&str, String)]) -> Result<Vec<MetricPoint>, ClientError> {
-        let found: MetricHistories = self.get(&format!("/tracked-runs/{}/metrics", segment(run)), query)?;
-        Ok(found.metrics.into_values().flatten().collect())
+            let mut found: MetricHistories = self.unescaped().get(&path, &query)?;
+            for key in keys {
+                visit(key, found.metrics.remove(key).unwrap_or_default())?;
+            }
+        }
+        Ok(())
     }
 
     /// Returns the folders of a run's artifacts and logged models. Their blobs can be read after a call with
@@ -114,5 +159,19 @@ impl Client {
     /// Permanently deletes the metrics, parameters, tags and artifacts of a tracked run.
     pub fn delete_tracked_run(&self, run: &str) -> Result<(), ClientError> {
         self.delete(&format!("/tracked-runs/{}", segment(run)), &[])
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn neighbouring_metrics_share_a_request_until_it_is_full() {
+        let half = POINTS_PER_REQUEST / 2;
+        let metrics =
+            [("a", half), ("b", half), ("c", 1), ("d", 1), ("e", 1), ("f", 9 * half), ("g", 1), ("h", 1)];
+        let groups = group_keys(metrics.into_iter(), |key| key != "d");
+        assert_eq!(groups.iter().map(|keys| keys.concat()).collect::<Vec<_>>(), ["ab", "c", "e", "f", "gh"]);
     }
 }

@@ -4,12 +4,15 @@ use super::tracked::{LabelledRun, are_trials_of, exact, fetch_runs, format_round
 use super::try_pattern::try_patterns;
 use clap::Args;
 use serde::Serialize;
+use std::collections::{BTreeMap, BTreeSet};
+use std::io::{self, IsTerminal};
 use tidegate_api::{MetricHistories, MetricPoint, MetricSummary, Page, TrackedRun};
-use tidegate_client::{Client, TrackedSelection};
+use tidegate_client::{Client, PointSelection, TrackedSelection};
 use tidegate_console::csv::print_csv;
 use tidegate_console::error::CliError;
 use tidegate_console::follow::steps::list_started;
 use tidegate_console::output::{self, OutputFormat, note};
+use tidegate_console::paging::FetchCounter;
 use tidegate_console::printable::one_line;
 use tidegate_console::table::{MIN_CELL, count, size, table};
 use tidegate_types::sorting::CompactSort;
@@ -84,57 +87,68 @@ impl RunMetricsArgs {
                 "none of these runs has the metric `{key}`; without --key, all are shown"
             )));
         }
-        runs.iter_mut().for_each(|tracked| {
-            tracked.run.metrics.retain(|key, _| self.key.is_empty() || self.key.contains(key))
-        });
-        runs.retain(|tracked| !tracked.run.metrics.is_empty());
+        let is_wanted = |key: &str| self.key.is_empty() || self.key.iter().any(|wanted| wanted == key);
+        runs.retain(|tracked| tracked.run.metrics.keys().any(|key| is_wanted(key)));
         if runs.is_empty() {
             note("no metric was logged");
         }
         if self.csv {
-            return print_points(format, client, &runs, self.all_attempts);
+            let which =
+                if self.all_attempts { PointSelection::OfAllAttempts } else { PointSelection::Effective };
+            return print_points(format, client, &runs, &is_wanted, which);
         }
         let mut items = Vec::new();
+        let mut counter = FetchCounter::start("points");
         for tracked in runs {
             if format == OutputFormat::Table {
-                let charts = render_charts(client, &tracked.run, curves(&tracked.run))?;
+                let mut curves = curves(&tracked.run);
+                curves.retain(|curve| is_wanted(curve.key));
+                let charts = render_charts(client, &tracked.run, curves)?;
                 output::print_line(&format!("{}\n{charts}\n", one_line(&tracked.title())))?;
                 continue;
             }
             let mut histories = MetricHistories::default();
-            for key in tracked.run.metrics.into_keys() {
-                histories.metrics.insert(key.clone(), client.metric_points(&tracked.run.id, &key, None)?);
-            }
+            client.visit_metrics(&tracked.run, is_wanted, PointSelection::Effective, |key, points| {
+                counter.add(points.len());
+                histories.metrics.insert(key.to_owned(), points);
+                Ok::<_, CliError>(())
+            })?;
             items.push(HistoriesOfRun { label: tracked.label, name: tracked.run.name, histories });
         }
+        drop(counter);
         format.print(&Page::whole(items), |_| String::new())
     }
 }
 
-/// Prints every point of the runs' metrics as CSV. Only one metric of one run is held in memory at a time.
+/// Prints the points of the runs' wanted metrics as CSV, as they arrive.
 fn print_points(
     format: OutputFormat,
     client: &Client,
     runs: &[LabelledRun],
-    all_attempts: bool,
+    is_wanted: &dyn Fn(&str) -> bool,
+    which: PointSelection,
 ) -> Result<(), CliError> {
     print_csv(
         format,
         ["run name metric step time_ms value attempt".split(' ').map(str::to_owned).collect()],
     )?;
+    // On a terminal, the rows themselves show the progress.
+    let mut counter = (!io::stdout().is_terminal()).then(|| FetchCounter::start("points"));
     for LabelledRun { label, run, .. } in runs {
-        for key in run.metrics.keys() {
+        client.visit_metrics(run, is_wanted, which, |key, points| {
+            if let Some(counter) = &mut counter {
+                counter.add(points.len());
+            }
             let row = |MetricPoint { step, time_ms, value, attempt }| {
                 let numbers = [step.to_string(), time_ms.to_string(), exact(value), attempt.to_string()];
-                [label, &run.name, key].into_iter().cloned().chain(numbers).collect()
+                [label.as_str(), run.name.as_str(), key]
+                    .into_iter()
+                    .map(str::to_owned)
+                    .chain(numbers)
+                    .collect()
             };
-            let points = if all_attempts {
-                client.points_of_all_attempts(&run.id, key)
-            } else {
-                client.metric_points(&run.id, key, None)
-            };
-            print_csv(format, points?.into_iter().map(row))?;
-        }
+            print_csv(format, points.into_iter().map(row))
+        })?;
     }
     Ok(())
 }
@@ -212,15 +226,6 @@ struct ShownCurve<'a> {
 }
 
 impl ShownCurve<'_> {
-    /// Fetches at most `MIN_CELL` values of the curve, so that the chart is never truncated in a terminal.
-    fn fetch_values(&self, client: &Client, run: &TrackedRun) -> Result<Vec<f64>, CliError> {
-        if self.summary.count == 1 {
-            return Ok(vec![self.summary.last.0]);
-        }
-        let points = client.metric_points(&run.id, self.key, Some(MIN_CELL))?;
-        Ok(points.iter().map(|point| point.value.0).collect())
-    }
-
     /// Returns `true` if `self` and `other` are the same curve from two reporters, such as `loss` from MLflow and
     /// `train/loss` from TensorBoard.
     fn is_twin(&self, other: &Self, client: &Client, run: &TrackedRun) -> Result<bool, CliError> {
@@ -232,9 +237,32 @@ impl ShownCurve<'_> {
         if !is_named_alike || outline(self.summary) != outline(other.summary) {
             return Ok(false);
         }
-        let own = self.fetch_values(client, run)?.into_iter().map(coarse);
-        Ok(own.eq(other.fetch_values(client, run)?.into_iter().map(coarse)))
+        let values = fetch_values(client, run, [self.key, other.key].into())?;
+        let [own, others] = [self.key, other.key].map(|key| values[key].iter().copied().map(coarse));
+        Ok(own.eq(others))
     }
+}
+
+/// Fetches at most `MIN_CELL` values of each metric in `keys`, so that a chart is never truncated in a terminal.
+fn fetch_values(
+    client: &Client,
+    run: &TrackedRun,
+    keys: BTreeSet<&str>,
+) -> Result<BTreeMap<String, Vec<f64>>, CliError> {
+    // The summary of a single point is enough.
+    if keys.iter().all(|key| run.metrics[*key].count == 1) {
+        return Ok(keys.into_iter().map(|key| (key.to_owned(), vec![run.metrics[key].last.0])).collect());
+    }
+
+    let mut values = BTreeMap::new();
+    let mut counter = FetchCounter::start("metrics");
+    let is_wanted = |key: &str| keys.contains(key);
+    client.visit_metrics(run, is_wanted, PointSelection::AtMost(MIN_CELL), |key, points| {
+        counter.add(1);
+        values.insert(key.to_owned(), points.iter().map(|point| point.value.0).collect());
+        Ok::<_, CliError>(())
+    })?;
+    Ok(values)
 }
 
 /// Returns the metrics of `run` in display order: curves first, then single values, then MLflow's system metrics.
@@ -265,10 +293,11 @@ fn fold_twins<'a>(
 }
 
 fn render_charts(client: &Client, run: &TrackedRun, curves: Vec<ShownCurve<'_>>) -> Result<String, CliError> {
+    let values = fetch_values(client, run, curves.iter().map(|curve| curve.key).collect())?;
     let mut rows = Vec::new();
     for curve in curves {
         let MetricSummary { last, min, max, step, .. } = curve.summary;
-        let history = chart(&curve.fetch_values(client, run)?);
+        let history = chart(&values[curve.key]);
         rows.push([
             curve.title,
             format_rounded(last),

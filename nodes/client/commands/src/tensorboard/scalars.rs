@@ -3,10 +3,10 @@
 use super::append;
 use crate::run::tracked::fetch_runs;
 use anyhow::Context as _;
-use std::collections::HashMap;
+use std::collections::{HashMap, HashSet};
 use std::path::{Path, PathBuf};
 use tidegate_api::{MetricPoint, TrackedRun};
-use tidegate_client::Client;
+use tidegate_client::{Client, PointSelection};
 use tidegate_console::array_index::fetch_indices;
 use tidegate_console::error::CliError;
 use tidegate_console::run_names::{SHORT_ID, is_own, is_unknown_run};
@@ -21,7 +21,7 @@ pub(super) struct ScalarWriter {
     pub(super) is_job: bool,
     folder: PathBuf,
     /// The points written so far, keyed by tracked run id and metric key.
-    written: HashMap<(String, String), WrittenPoints>,
+    written: HashMap<String, HashMap<String, WrittenPoints>>,
     /// The indices of each array, keyed by the array's name.
     indices: HashMap<String, ArrayIndices>,
 }
@@ -71,16 +71,19 @@ impl ScalarWriter {
         let is_over = self.is_job && self.client.run_status(&self.name)?.state.is_over();
         for run in fetch_runs(&self.client, &self.name)? {
             let shown_name = self.resolve_name(&run)?;
-            for (key, metric) in &run.metrics {
-                let written = self.written.entry((run.id.clone(), key.clone())).or_default();
-                let summary = Some((metric.count, metric.step));
-                if written.summary == summary {
-                    continue;
-                }
-                let records = written.encode_records(key, self.client.metric_points(&run.id, key, None)?);
-                written.summary = summary;
+            let written = self.written.entry(run.id.clone()).or_default();
+            let summarize = |key: &str| Some((run.metrics[key].count, run.metrics[key].step));
+            let mut changed: HashSet<&str> = run.metrics.keys().map(String::as_str).collect();
+            changed.retain(|key| written.get(*key).is_none_or(|known| known.summary != summarize(key)));
+
+            let has_changed = |key: &str| changed.contains(key);
+            self.client.visit_metrics(&run, has_changed, PointSelection::Effective, |key, points| {
+                let written = written.entry(key.to_owned()).or_default();
+                let records = written.encode_records(key, points);
+                written.summary = summarize(key);
                 append(&self.folder, &shown_name, &records).context("cannot write an event file")?;
-            }
+                Ok::<_, CliError>(())
+            })?;
         }
         Ok(is_over)
     }

@@ -286,6 +286,34 @@ fn downsampled_metrics_keep_their_extremes_and_long_values_are_not_truncated() {
 }
 
 #[test]
+fn a_range_of_keys_has_the_points_of_each_key_in_it() {
+    let server = TestGateway::start();
+    let run = new_run(&server, "a");
+    let keys = ["B", "a", "a/b", "b", "é"];
+    let point = |(step, key)| json!({"key": key, "value": 0.5, "timestamp": 1, "step": step});
+    let metrics: Value = keys.iter().cycle().take(12).enumerate().map(point).collect();
+    call_ok(&server, "POST runs/log-batch", json!({"run_id": run, "metrics": metrics}));
+
+    let get = |query: &str| server.get(&format!("/tracked-runs/{run}/metrics?{query}"));
+    for (query, expected) in [
+        ("", &keys[..]),
+        ("first_key=a&last_key=b", &keys[1..4]),
+        ("first_key=aa", &keys[3..]),
+        ("last_key=a", &keys[..2]),
+        ("key=a", &keys[1..2]),
+        ("first_key=b&last_key=a", &[]),
+    ] {
+        let found = get(query).json()["metrics"].take();
+        assert_eq!(found.as_object().unwrap().keys().collect::<Vec<_>>(), expected, "{query}");
+        for key in expected {
+            let steps: Value = (0..12).filter(|step| keys[step % 5] == *key).collect();
+            assert_eq!(each(&found[key], "step"), steps, "{query}: {key}");
+        }
+    }
+    assert_eq!(get("key=a&last_key=b").problem(), "bad-request");
+}
+
+#[test]
 fn acknowledged_metric_points_reach_all_controllers_despite_leader_loss() {
     let mut cluster = GatewayCluster::start();
     let lost = cluster.leader();

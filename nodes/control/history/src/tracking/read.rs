@@ -7,8 +7,7 @@ use tidegate_types::ids::RunId;
 
 use super::item::{self, STORED};
 use super::{
-    ItemKind, ItemValues, LoggedPoint, PointSummary, StoredFile, TrackedItem, ValueKind, job_run_id, points,
-    values,
+    ItemKind, ItemValues, LoggedPoint, PointSummary, StoredFile, TrackedItem, job_run_id, points, values,
 };
 use crate::rows::unpack;
 use crate::{HistoryError, RunHistory};
@@ -83,17 +82,36 @@ impl RunHistory {
         key: &str,
         with_replaced: bool,
     ) -> Result<Vec<(LoggedPoint, u32)>, HistoryError> {
-        let mut all = self.read_at_once(|db| {
-            let place = (run.id, ValueKind::Metric, key);
-            match values::get(db, place, |row| Ok((row.get(2)?, unpack::<PointSummary>(row, 0)?)))? {
-                Some((metric, summary)) => {
-                    points::load_effective(db, run.id, metric, with_replaced || summary.counts_all())
-                }
-                None => Ok(Vec::new()),
-            }
-        })?;
-        all.sort_by(|a, b| a.0.order(&b.0));
+        let mut all = Vec::new();
+        self.visit_metrics(run, (Some(key), Some(key)), with_replaced, |_, points| all = points)?;
         Ok(all)
+    }
+
+    /// Calls `visit` with the key and the points of each metric from `first_key` to `last_key`, in the order of keys. The
+    /// points are those of [`load_points`](Self::load_points). Reads nothing of other metrics.
+    pub fn visit_metrics(
+        &self,
+        run: &TrackedItem,
+        (first_key, last_key): (Option<&str>, Option<&str>),
+        with_replaced: bool,
+        mut visit: impl FnMut(String, Vec<(LoggedPoint, u32)>),
+    ) -> Result<(), HistoryError> {
+        self.read_at_once(|db| {
+            // Every text sorts before a blob, so the empty blob is no bound.
+            let mut query = db.prepare_cached(
+                "SELECT key, id, data FROM tracked_values INDEXED BY tracked_values_by_key
+                 WHERE item = ?1 AND kind = 2 AND key >= ?2 AND key <= coalesce(?3, x'') AND data IS NOT NULL ORDER BY key",
+            )?;
+            let mut rows = query.query((run.id, first_key.unwrap_or_default(), last_key))?;
+            while let Some(row) = rows.next()? {
+                cancellation::check()?;
+                let counts_all = unpack::<PointSummary>(row, 2)?.counts_all();
+                let mut all = points::load_effective(db, run.id, row.get(1)?, with_replaced || counts_all)?;
+                all.sort_by(|a, b| a.0.order(&b.0));
+                visit(row.get(0)?, all);
+            }
+            Ok(())
+        })
     }
 
     /// Returns the summary of the metric `key` from the own tracked run of each of `jobs`, or `None` for a job without

@@ -286,6 +286,10 @@ pub(crate) struct PointsQuery {
     workspace: Option<String>,
     /// Only this metric.
     key: Option<String>,
+    /// Only this metric and those whose keys sort after it, by their bytes. With `last_key`, it reads a large run in parts.
+    first_key: Option<String>,
+    /// Only this metric and those whose keys sort before it.
+    last_key: Option<String>,
     /// The number of points to which each metric is downsampled, at least 4. The first and last point, and the minima
     /// and maxima, are kept.
     max_points: Option<usize>,
@@ -306,26 +310,24 @@ pub(crate) async fn get_metrics(
     name: web::Path<String>,
     query: web::Query<PointsQuery>,
 ) -> ApiResult {
-    let PointsQuery { workspace, key, max_points, replaced } = query.into_inner();
+    let PointsQuery { workspace, key, first_key, last_key, max_points, replaced } = query.into_inner();
+    if key.is_some() && (first_key.is_some() || last_key.is_some()) {
+        return Err(problem::bad_request("give either `key`, or `first_key` and `last_key`").at("key"));
+    }
     let run = find_results(&app, &WorkspaceQuery { workspace }.name(), &name).await?;
     let histories = history_view::query(&app, move |history| {
         let mut all = MetricHistories::default();
-        for (run, values) in history.with_values(vec![run])? {
-            for (name, _) in
-                values.metrics.into_iter().filter(|(name, _)| key.as_ref().is_none_or(|key| key == name))
-            {
-                let points =
-                    downsample(history.load_points(&run, &name, replaced)?, max_points.unwrap_or(usize::MAX))
-                        .into_iter();
-                let points = points.map(|(point, attempt)| MetricPoint {
-                    step: point.step,
-                    time_ms: point.time,
-                    value: MetricValue(point.value),
-                    attempt,
-                });
-                all.metrics.insert(name, points.collect());
-            }
-        }
+        let keys = (first_key.as_deref().or(key.as_deref()), last_key.as_deref().or(key.as_deref()));
+        history.visit_metrics(&run, keys, replaced, |key, points| {
+            let points = downsample(points, max_points.unwrap_or(usize::MAX)).into_iter();
+            let points = points.map(|(point, attempt)| MetricPoint {
+                step: point.step,
+                time_ms: point.time,
+                value: MetricValue(point.value),
+                attempt,
+            });
+            all.metrics.insert(key, points.collect());
+        })?;
         serde_json::to_vec(&all).map_err(problem::internal)
     });
     Ok(HttpResponse::Ok().content_type("application/json").body(histories.await?))
