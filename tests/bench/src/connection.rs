@@ -69,5 +69,8 @@ fn read(path: &str, response: Result<ureq::http::Response<ureq::Body>, ureq::Err
     if !response.status().is_success() {
         bail!("{path} returned {}: {}", response.status(), String::from_utf8_lossy(&body));
     }
+    if body.is_empty() {
+        return Ok(Value::Null);
+    }
     serde_json::from_slice(&body).with_context(|| format!("{path} did not return JSON"))
 }

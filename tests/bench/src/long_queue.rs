@@ -1,7 +1,5 @@
 //! What a short run costs the controller behind a long queue of runs that all differ.
 
-pub(crate) mod commands;
-
 use std::ops::Range;
 
 use anyhow::{Result, ensure};

@@ -16,6 +16,7 @@ mod embedded;
 mod endpoints;
 mod environments;
 mod failover;
+mod growth;
 mod job;
 mod kueue;
 mod large_files;
@@ -38,7 +39,6 @@ mod run_lists;
 mod server;
 mod singles;
 mod small_files;
-mod sweeps;
 mod syscalls;
 mod throughput;
 mod tracking;
@@ -67,7 +67,6 @@ const MEASUREMENTS: &[(&str, Measure)] = &[
     ("placements_blocked", placements::measure_blocked),
     ("placements_unlike", placements::unlike),
     ("behind_unlike", long_queue::measure),
-    ("behind_queue", long_queue::commands::measure),
     ("kueue", kueue::measure),
     ("policy_easy", reference_policy::measure),
     ("plan", cluster_simulations::measure),
@@ -78,7 +77,7 @@ const MEASUREMENTS: &[(&str, Measure)] = &[
     ("failover", failover::measure),
     ("pipeline_chain", pipelines::chain),
     ("pipeline_failover", pipelines::failover),
-    ("sweep_10000", sweeps::grid),
+    ("sweep_10000", pipelines::sweeps::grid),
     ("lost_machines", lost_machines::measure),
     ("agents_5000", many_agents::measure),
     ("memory_queued_single", memory::singles),
@@ -100,6 +99,7 @@ const MEASUREMENTS: &[(&str, Measure)] = &[
     ("python_calls", python_calls::measure),
     ("endpoints", endpoints::measure),
     ("ratios", report::ratios),
+    ("growth", growth::measure),
 ];
 
 fn main() -> ExitCode {

@@ -1,5 +1,7 @@
 //! Pipelines of empty steps: the time of a chain, and a wide one whose leader is killed.
 
+pub(crate) mod sweeps;
+
 use std::time::{Duration, Instant};
 
 use anyhow::{Result, ensure};

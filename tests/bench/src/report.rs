@@ -50,6 +50,11 @@ impl BenchFigure {
         self
     }
 
+    fn print(&self) {
+        let verdict = self.target.map(|target| target.verdict(self.value)).unwrap_or_default();
+        println!("  {:38} {:>10} {:16} {verdict}", self.name, shown(self.value), self.unit);
+    }
+
     fn json(&self) -> Value {
         json!({ "name": self.name, "value": self.value, "unit": self.unit, "context": self.context })
     }
@@ -88,8 +93,7 @@ impl BenchReport {
         machine: Option<&MachineSpeed>,
     ) -> Result<()> {
         for figure in &figures {
-            let verdict = figure.target.map(|target| target.verdict(figure.value)).unwrap_or_default();
-            println!("  {:38} {:>10} {:16} {verdict}", figure.name, shown(figure.value), figure.unit);
+            figure.print();
             self.known.insert(figure.name.clone(), figure.value);
         }
         if let Some(machine) = machine {
@@ -102,6 +106,16 @@ impl BenchReport {
                 None => figure.json(),
             })
             .collect();
+        self.write(name, list)
+    }
+
+    /// Writes figures that were printed as a table to `NAME.json`, and prints only those with a target.
+    pub(crate) fn add_tabulated(&self, name: &str, figures: Vec<BenchFigure>) -> Result<()> {
+        figures.iter().filter(|figure| figure.target.is_some()).for_each(BenchFigure::print);
+        self.write(name, figures.iter().map(BenchFigure::json).collect())
+    }
+
+    fn write(&self, name: &str, list: Vec<Value>) -> Result<()> {
         let path = self.folder.join(format!("{name}.json"));
         fs::write(&path, format!("{:#}\n", Value::from(list)))
             .with_context(|| format!("cannot write {}", path.display()))
