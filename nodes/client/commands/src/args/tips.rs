@@ -286,13 +286,21 @@ impl<'a> TypedLine<'a> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::edition::ClientEdition;
+    use crate::edition::Edition;
     use crate::help::build_documented;
     use crate::server_only;
 
+    struct BareEdition;
+
+    impl Edition for BareEdition {
+        fn version(&self) -> &'static str {
+            "1"
+        }
+    }
+
     #[test]
     fn commands_suggested_for_other_tools_commands_exist() {
-        let program = build_documented(&ClientEdition { version: "1" });
+        let program = build_documented(&BareEdition);
         for (_, ours, default_args) in COMMANDS {
             let args: Vec<String> =
                 format!("{ours} {default_args}").split_whitespace().map(str::to_owned).collect();
