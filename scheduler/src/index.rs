@@ -42,8 +42,9 @@ pub struct Index {
     switchable: PageMap<RunId, PoolId>,
     /// The elastic runs that have members on nodes, each with its pool.
     running_elastic: PageMap<RunId, PoolId>,
-    /// The runs that are known to resume and have elements on VMs, which may therefore move to cheaper ones.
-    resumable: PageMap<RunId, ()>,
+    /// The runs that are known to resume and have elements on VMs, which may therefore move to cheaper ones. A run that
+    /// can move only within its pool has that pool.
+    resumable: PageMap<RunId, Option<PoolId>>,
     /// Pools that changed since they were last planned.
     dirty: BTreeSet<PoolId>,
 }
@@ -129,7 +130,11 @@ impl Index {
                 self.dirty.extend(self.running_elastic.iter().map(|(_, pool)| pool));
             }
             IndexUpdate::Pool(id) => {
+                self.nodes.take_kept_starts(id);
                 self.dirty.insert(id);
+            }
+            IndexUpdate::Saved(pool) => {
+                self.dirty.insert(pool);
             }
             IndexUpdate::Order(pool) => {
                 self.queues.remove(&pool);
@@ -169,10 +174,12 @@ impl Index {
             None => self.running_elastic.remove(&id),
         };
         let is_on_vms = |run: &Run| run.elements.counts().placed > 0 && !state.machines().has_pool(run.pool);
-        if run.is_some_and(is_on_vms) && state.is_known_to_resume(id) {
-            self.resumable.insert(id, ())
-        } else {
-            self.resumable.remove(&id)
+        match run.filter(|run| is_on_vms(run) && state.is_known_to_resume(id)) {
+            Some(run) if state.home_pool(id).is_none() && state.list_offers(id).is_empty() => {
+                self.resumable.insert(id, Some(run.pool))
+            }
+            Some(_) => self.resumable.insert(id, None),
+            None => self.resumable.remove(&id),
         };
         let Some(run) = run else { return };
         self.dirty.insert(run.pool);
@@ -218,16 +225,17 @@ impl Index {
 
     /// Returns the runs that may need dedicated VMs at some time. The starting point rotates with `now`.
     pub fn runs_with_deadline(&self, now: Millis) -> impl Iterator<Item = RunId> + '_ {
-        rotate(&self.runs_with_deadline, now)
+        rotate(&self.runs_with_deadline, now).map(|(run, ())| run)
     }
 
     /// Returns the runs that wait in a pool other than the one that they were submitted to.
     pub(crate) fn waiting_guests(&self, now: Millis) -> impl Iterator<Item = RunId> + '_ {
-        rotate(&self.waiting_guests, now)
+        rotate(&self.waiting_guests, now).map(|(run, ())| run)
     }
 
-    /// Returns the runs that are known to resume, and have elements on VMs.
-    pub(crate) fn resumable_runs(&self, now: Millis) -> impl Iterator<Item = RunId> + '_ {
+    /// Returns the runs that are known to resume, and have elements on VMs. A run that can move only within its pool comes
+    /// with that pool.
+    pub(crate) fn resumable_runs(&self, now: Millis) -> impl Iterator<Item = (RunId, Option<PoolId>)> + '_ {
         rotate(&self.resumable, now)
     }
 
@@ -304,10 +312,10 @@ impl Index {
 
 /// Lists `runs` from a starting point that changes with `now`, so that a caller who takes only the first few eventually
 /// sees them all.
-fn rotate(runs: &PageMap<RunId, ()>, now: Millis) -> impl Iterator<Item = RunId> + '_ {
-    let [min, max] = [runs.iter().next(), runs.last()].map(|run| run.map_or(0, |(run, ())| run.0));
+fn rotate<V: Copy>(runs: &PageMap<RunId, V>, now: Millis) -> impl Iterator<Item = (RunId, V)> + '_ {
+    let [min, max] = [runs.iter().next(), runs.last()].map(|run| run.map_or(0, |(run, _)| run.0));
 
     // Hash the time, because passes often run at round times, which would otherwise all give the same starting point.
     let first = RunId(min + fnv1a(FNV_OFFSET, &now.0.to_le_bytes()) % (max - min + 1));
-    runs.range(first..).chain(runs.range(..first)).map(|(run, ())| run)
+    runs.range(first..).chain(runs.range(..first)).map(|(run, value)| (run, *value))
 }

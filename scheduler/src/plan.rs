@@ -39,6 +39,7 @@ pub use pass::{DrainMode, Plan, PlanInput, REPLAN_INTERVAL, ReservedNodes};
 pub(crate) use placement::constraints::PoolConstraints;
 use placement::constraints::TimedCharge;
 pub(crate) use placement::eligibility::Eligibility;
+pub(crate) use placement::kept_starts::KeptStarts;
 pub(crate) use placement::node_timeline::Window;
 use placement::place::{PoolPlacement, QueuedPool};
 pub(crate) use placement::running_limit::find_reserved_gang;

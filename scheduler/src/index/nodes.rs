@@ -5,6 +5,7 @@ use crate::ids::{Fence, NodeId, PoolId};
 use crate::mutants::{self, Mutant};
 use crate::packing::{self, CapacityIndex, FragmentationAware, FreeCapacity, TaskMix};
 use crate::page_map::PageMap;
+use crate::plan::KeptStarts;
 use crate::resources::{Need, Resources};
 use crate::state::State;
 use crate::state::nodes::{Node, NodePhase};
@@ -79,6 +80,7 @@ pub struct PoolNodes {
     cordoned: BTreeSet<(bool, NodeId)>,
     unusable: BTreeSet<NodeId>,
     leaving: BTreeSet<NodeId>,
+    kept_starts: KeptStarts,
 }
 
 impl Default for PoolNodes {
@@ -100,6 +102,7 @@ impl PoolNodes {
             cordoned: BTreeSet::new(),
             unusable: BTreeSet::new(),
             leaving: BTreeSet::new(),
+            kept_starts: KeptStarts::default(),
         }
     }
 
@@ -398,6 +401,7 @@ impl Nodes {
 
     /// Updates the expected end of the attempt `fence` from `state`. `before` is its previous expected end.
     pub(super) fn refresh_end(&mut self, pool: PoolId, fence: Fence, before: Millis, state: &State) {
+        self.take_kept_starts(pool);
         if before != Millis::NEVER {
             self.ends.remove(&(pool, before, fence));
         }
@@ -443,11 +447,28 @@ impl Nodes {
         }
     }
 
+    /// Removes the starts that earlier passes have found in `pool`, and returns them.
+    pub(crate) fn take_kept_starts(&mut self, pool: PoolId) -> KeptStarts {
+        self.pools.get_mut(&pool).map(|nodes| std::mem::take(&mut nodes.kept_starts)).unwrap_or_default()
+    }
+
+    /// Keeps `starts` until `pool` or one of its nodes changes, or the expected end of an attempt there.
+    pub(crate) fn keep_starts(&mut self, pool: PoolId, starts: KeptStarts) {
+        if let Some(nodes) = self.pools.get_mut(&pool) {
+            nodes.kept_starts = starts;
+        }
+    }
+
     fn set(&mut self, id: NodeId, entry: Option<(PoolId, IndexedNode)>) {
         let before = match entry {
             Some(entry) => self.entries.insert(id, entry),
             None => self.entries.remove(&id),
         };
+
+        // A start also depends on what the entry does not show, such as the models of the node's GPUs.
+        if let Some((pool, _)) = entry.or(before) {
+            self.take_kept_starts(pool);
+        }
         if before == entry {
             return;
         }

@@ -6,6 +6,7 @@ pub(super) mod eligibility;
 pub(super) mod excluded_nodes;
 pub(super) mod gang;
 mod gpu_choice;
+pub(super) mod kept_starts;
 mod node_map;
 pub(super) mod node_timeline;
 pub(super) mod other_users;

@@ -12,6 +12,7 @@ use super::pass::{Plan, PlanInput};
 use super::placement::constraints::PoolConstraints;
 use super::placement::timeline::{PoolInPass, PoolTimeline};
 use super::scaling::node_request::NodeRequest;
+use super::scaling::scale::min_nodes;
 use super::scenario::PoolScenario;
 use super::stopping::yielding::{is_fresh_for_move, is_interruptible};
 use crate::command::{PlanCommand, Relocation};
@@ -75,6 +76,12 @@ fn is_movable(state: &State, id: RunId, run: &Run) -> bool {
         && run.elements.counts().waiting == 0
 }
 
+/// Returns whether the pool `id` would release no VM that is emptied, because it is at its minimum or runs wait for it.
+fn keeps_all_vms(state: &State, index: &Index, id: PoolId) -> bool {
+    let Some((pool, nodes)) = state.pool(id).zip(index.pool_nodes(id)) else { return true };
+    nodes.serving() <= min_nodes(pool, Some(nodes)) || index.queue(id).is_some()
+}
+
 /// Returns the time between the saves of `run`, if it has saved.
 fn find_save_interval(run: &Run) -> Option<Millis> {
     run.terms.as_ref()?.save_interval
@@ -114,7 +121,14 @@ pub(super) fn decide(input: &PlanInput<'_>, index: &Index, requests: &mut Vec<No
     let mut returns = Returns::new(input, index);
     let mut merges = Merges::new(input, index);
     let mut checked = 0;
-    for id in runs {
+    let mut last_kept = None;
+    for (id, only_pool) in runs {
+        // Most runs of a large cluster end here, before their attempts are read.
+        if only_pool.is_some_and(|pool| last_kept == Some(pool) || keeps_all_vms(state, index, pool)) {
+            last_kept = only_pool;
+            continue;
+        }
+
         let Some(run) = must_exist(state.run(id)) else { continue };
         if checked >= ATTEMPTS_PER_PASS {
             break;

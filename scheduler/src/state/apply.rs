@@ -97,6 +97,8 @@ pub enum IndexUpdate {
     },
     /// The pool's settings changed.
     Pool(PoolId),
+    /// A run of this pool has saved, so it may have become cheap to stop.
+    Saved(PoolId),
     /// The order of the pool's runs changed.
     Order(PoolId),
     /// The typical needs that packing uses for the pool changed.

@@ -18,7 +18,7 @@ use crate::time::Millis;
 use std::collections::BTreeSet;
 
 /// The attributes of a run that decide which of a pool's free resources it may use.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Copy, Debug, PartialEq)]
 pub(crate) struct Eligibility {
     /// The run, or the first of several runs of one lane with the same requirements.
     pub(crate) run: RunId,

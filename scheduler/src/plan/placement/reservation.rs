@@ -46,7 +46,7 @@ pub(crate) struct ReservationRequest<'a> {
 }
 
 /// The time at which, and the nodes on which, a waiting run can start.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, PartialEq)]
 pub(crate) struct PlannedStart {
     /// The start time, or [`Millis::NEVER`] if the run waits for attempts without a known end.
     pub(crate) at: Millis,
@@ -67,6 +67,11 @@ impl PlannedStart {
     pub(crate) fn list_nodes(&self) -> Vec<NodeId> {
         self.nodes.iter().map(|(node, _)| *node).collect()
     }
+
+    pub(super) fn with_horizon(self, horizon: Millis) -> PlannedStart {
+        PlannedStart { horizon, ..self }
+    }
+
     /// Returns whether the start has no time, although no attempt without a known end is in its way.
     pub(crate) fn is_out_of_reach(&self) -> bool {
         self.at == Millis::NEVER && self.uncertain == 0
@@ -428,8 +433,7 @@ impl<'a> StartSearch<'a> {
     /// enough.
     fn find_unknown(&self, horizon: Millis) -> Option<PlannedStart> {
         let ReservationRequest { demand, who, scenario, .. } = self.request;
-        let start = self.assign(Millis::NEVER, self.list_closest_hosts(horizon))?;
-        let start = PlannedStart { horizon, ..start };
+        let start = self.assign(Millis::NEVER, self.list_closest_hosts(horizon))?.with_horizon(horizon);
 
         // A scenario has no future nodes, so it cannot check a start that needs them.
         let Some(scenario) = scenario else { return Some(start) };

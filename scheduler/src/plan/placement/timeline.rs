@@ -154,6 +154,14 @@ impl PoolTimeline {
         &self.reservations
     }
 
+    /// Returns whether the pool has no booking, and the pass has not reserved anything or set predictions aside.
+    pub(super) fn is_blank(&self) -> bool {
+        self.bookings.is_empty()
+            && self.reservations.is_empty()
+            && self.started.is_empty()
+            && self.stated_ends.is_none()
+    }
+
     /// Plans the rest of the pass with stated times instead of predicted ones.
     pub(crate) fn use_stated_times(&mut self, view: PoolInPass<'_>) {
         let state = view.input.state;
@@ -311,6 +319,12 @@ impl PoolTimeline {
         let mut window = self.load_node(view, node)?.find_empty_window();
         if state.list_attempts_of_other_users(node, run).any(|(_, attempt)| is_endless(state, attempt)) {
             return Some(window.close());
+        }
+
+        // The index knows whether all attempts have an end, which saves reading them.
+        let (_, clears) = view.nodes.find_ready(node)?;
+        if clears != Millis::NEVER {
+            return Some(window);
         }
         for (_, attempt) in state.attempts_on(node).filter(|(_, attempt)| is_endless(state, attempt)) {
             window = window.subtract(&attempt.resources, attempt.devices);

@@ -5,7 +5,7 @@
 
 mod spare_room;
 
-use super::{BusyPools, SavingUnit, find_save_interval, is_movable};
+use super::{BusyPools, SavingUnit, find_save_interval, is_movable, keeps_all_vms};
 use crate::command::{Place, PlanCommand, Relocation, RelocationPurpose};
 use crate::gpus::Devices;
 use crate::ids::{Fence, NodeId, PoolId, RunId};
@@ -16,7 +16,6 @@ use crate::plan::moves::run_moves::check_pool;
 use crate::plan::offers::{Market, OfferView, QueueOwner, find_nominal_price};
 use crate::plan::pass::{Plan, PlanInput};
 use crate::plan::placement::eligibility::Eligibility;
-use crate::plan::scaling::scale::min_nodes;
 use crate::resources::{Need, Resources};
 use crate::state::nodes::Node;
 use crate::state::pools::Pool;
@@ -134,10 +133,8 @@ impl<'a> Merges<'a> {
     fn inspect(&self, id: NodeId, saved: Option<Fence>, plan: &Plan) -> Option<EmptiableVm<'a>> {
         let PlanInput { state, now, .. } = *self.input;
         let node = state.node(id).filter(|node| self.is_usable(id, node, plan))?;
-        let (pool, nodes) = (state.pool(node.pool)?, self.index.pool_nodes(node.pool)?);
-        let is_kept =
-            nodes.serving() <= min_nodes(pool, Some(nodes)) || self.index.queue(node.pool).is_some();
-        if is_kept || state.is_own_machine(id) {
+        let pool = state.pool(node.pool)?;
+        if keeps_all_vms(state, self.index, node.pool) || state.is_own_machine(id) {
             return None;
         }
 

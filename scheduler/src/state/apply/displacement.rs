@@ -95,7 +95,7 @@ impl State {
         let options = self.pool_options.get(&run.pool);
         let may_yield = options.is_some_and(|options| options.yield_after.is_some() || options.defragments);
         if may_yield || self.is_known_to_resume(id) {
-            context.touch(IndexUpdate::Pool(run.pool));
+            context.touch(IndexUpdate::Saved(run.pool));
         }
 
         // Unless the job says otherwise, a run that can be interrupted and has a checkpoint may cross bookings.

@@ -211,7 +211,7 @@ impl State {
         let Some(attempt) = self.attempts.get_mut(&fence) else { return };
         attempt.captured = Some(self.now.since(age).max(attempt.saved.after(Millis(1))));
         if let Some(run) = self.runs.get(attempt.slot.run) {
-            context.touch(IndexUpdate::Pool(run.pool));
+            context.touch(IndexUpdate::Saved(run.pool));
         }
     }
 

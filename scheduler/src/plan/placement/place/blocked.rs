@@ -8,6 +8,7 @@ use crate::index::Rank;
 use crate::plan::assertions::must_exist;
 use crate::plan::pass::{Plan, ReservedNodes};
 use crate::plan::placement::gang;
+use crate::plan::placement::kept_starts::StartKind;
 use crate::plan::placement::reservation::{PlannedStart, ReservationRequest, StartSearch};
 use crate::plan::placement::timeline::PoolInPass;
 use crate::plan::placement::timeline::ReservationKind;
@@ -168,6 +169,7 @@ impl<'q> PoolPlacement<'_, 'q> {
         let Some(queued) = must_exist(self.input.state.run(run)).map(|run| run.queued) else { return false };
         let reserve_at = queued.after(self.input.limits.patience);
         let is_stated = self.drop_predictions(run, demand, &without, queued);
+        let mut kept = self.nodes.take_kept_starts(self.id);
 
         // Only a scenario can tell when a booking or an intricate quota allows the start. It also finds out whether quota
         // will allow a node that it forbids now.
@@ -183,13 +185,16 @@ impl<'q> PoolPlacement<'_, 'q> {
         let start = self.list_offers(run, is_scattered).into_iter().find_map(|growth| {
             let request =
                 ReservationRequest { demand, who, without: &without, growth, scenario: scenario.as_ref() };
-            let search = StartSearch::new(&self.timeline, self.view(), request);
-            let start = search.find_start(self.is_overdue(reserve_at))?;
+            let mut find = |kind| kept.find(kind, &self.timeline, self.view(), request);
+            let start = find(StartKind::Earliest { is_overdue: self.is_overdue(reserve_at) })?;
             if !is_stated && self.has_lost_trust(queued, &start) {
-                return Some(search.find_start_without_ends().unwrap_or(start));
+                return Some(find(StartKind::WithoutEnds).unwrap_or(start));
             }
             Some(start)
         });
+        let is_checked = scenario.is_some();
+        drop(scenario);
+        self.nodes.keep_starts(self.id, kept);
         let Some(start) = start else {
             if reserve_at > self.input.now {
                 plan.look_again_at(reserve_at);
@@ -199,8 +204,7 @@ impl<'q> PoolPlacement<'_, 'q> {
 
         // If quota does not allow a gang all these places together, reserving them would only block other runs. Still keep
         // its usable nodes while more nodes boot.
-        if scenario.is_none()
-            && self.constraints().is_some_and(|pool| !pool.admits(run, demand.need, &start.nodes))
+        if !is_checked && self.constraints().is_some_and(|pool| !pool.admits(run, demand.need, &start.nodes))
         {
             if let Some(nodes) = self.nodes.pool(self.id)
                 && nodes.is_changing()
