@@ -78,9 +78,14 @@ impl Index {
         }
     }
 
-    /// Returns an index that has only a copy of `queues`. With its nodes, that is enough to place a pool's runs.
-    pub(crate) fn of_queues(queues: &BTreeMap<PoolId, Queue>) -> Index {
-        Index { queues: queues.clone(), ..Index::default() }
+    /// Returns an index that has only copies of `queues` and `nodes`, which are enough to place a pool's runs.
+    pub(crate) fn of_parts(queues: &BTreeMap<PoolId, Queue>, nodes: &Nodes) -> Index {
+        Index { queues: queues.clone(), nodes: nodes.clone(), ..Index::default() }
+    }
+
+    /// Returns whether the nodes are indexed as `state` has them.
+    pub(crate) fn has_nodes_of(&self, state: &State) -> bool {
+        self.nodes == Index::default().with_nodes(state).nodes
     }
 
     /// Adds all nodes of `state` to an index that has none, and marks all pools dirty.

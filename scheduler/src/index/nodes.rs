@@ -10,10 +10,12 @@ use crate::resources::{Need, Resources};
 use crate::state::State;
 use crate::state::nodes::{Node, NodePhase};
 use crate::state::pools::Pool;
+use crate::state::runs::Attempt;
 use crate::time::Millis;
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::{ControlFlow, Range};
+use std::sync::Arc;
 
 /// The index's entry for one node, with a variant for each phase.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -356,20 +358,23 @@ impl PoolNodes {
     }
 }
 
-/// The nodes of all pools.
+/// The node of each attempt that has an expected end, by that end.
+type ExpectedEnds = BTreeMap<(Millis, Fence), NodeId>;
+
+/// The nodes of all pools. A copy shares each pool with the original until either changes it.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub(crate) struct Nodes {
-    pools: BTreeMap<PoolId, PoolNodes>,
+    pools: BTreeMap<PoolId, Arc<PoolNodes>>,
     entries: PageMap<NodeId, (PoolId, IndexedNode)>,
     /// The nodes that are draining, unusable or being released.
     leaving_nodes: BTreeSet<NodeId>,
-    /// The node of each attempt that has an expected end, by pool and by that end.
-    ends: BTreeMap<(PoolId, Millis, Fence), NodeId>,
+    /// Only the pools that have an expected end are listed.
+    ends: BTreeMap<PoolId, Arc<ExpectedEnds>>,
 }
 
 impl Nodes {
     pub(crate) fn pool(&self, pool: PoolId) -> Option<&PoolNodes> {
-        self.pools.get(&pool)
+        self.pools.get(&pool).map(Arc::as_ref)
     }
 
     /// Returns the nodes of all pools that are draining, unusable or being released.
@@ -395,32 +400,45 @@ impl Nodes {
         pool: PoolId,
         period: Range<Millis>,
     ) -> impl DoubleEndedIterator<Item = (Millis, NodeId)> + '_ {
-        let ends = self.ends.range((pool, period.start, Fence(0))..(pool, period.end, Fence(0)));
-        ends.map(|((_, end, _), node)| (*end, *node))
+        static NO_ENDS: ExpectedEnds = BTreeMap::new();
+        let ends = self.ends.get(&pool).map_or(&NO_ENDS, Arc::as_ref);
+        ends.range((period.start, Fence(0))..(period.end, Fence(0))).map(|((end, _), node)| (*end, *node))
     }
 
     /// Updates the expected end of the attempt `fence` from `state`. `before` is its previous expected end.
     pub(super) fn refresh_end(&mut self, pool: PoolId, fence: Fence, before: Millis, state: &State) {
         self.take_kept_starts(pool);
-        if before != Millis::NEVER {
-            self.ends.remove(&(pool, before, fence));
+        if before != Millis::NEVER
+            && let Some(ends) = self.ends.get_mut(&pool)
+        {
+            Arc::make_mut(ends).remove(&(before, fence));
+            if ends.is_empty() {
+                self.ends.remove(&pool);
+            }
         }
-        if let Some(attempt) = state.attempt(fence).filter(|attempt| attempt.until != Millis::NEVER) {
-            self.ends.insert((pool, attempt.until, fence), attempt.node);
+        if let Some(attempt) = state.attempt(fence) {
+            self.add_end(pool, fence, attempt);
+        }
+    }
+
+    fn add_end(&mut self, pool: PoolId, fence: Fence, attempt: &Attempt) {
+        if attempt.until != Millis::NEVER {
+            Arc::make_mut(self.ends.entry(pool).or_default()).insert((attempt.until, fence), attempt.node);
         }
     }
 
     /// Rebuilds the expected ends from all attempts in `state`.
     pub(super) fn load_ends(&mut self, state: &State) {
-        let known = state.attempts().filter(|(_, attempt)| attempt.until != Millis::NEVER);
-        let ends = known.filter_map(|(fence, attempt)| {
-            Some(((state.node(attempt.node)?.pool, attempt.until, fence), attempt.node))
-        });
-        self.ends = ends.collect();
+        self.ends.clear();
+        for (fence, attempt) in state.attempts() {
+            if let Some(node) = state.node(attempt.node) {
+                self.add_end(node.pool, fence, attempt);
+            }
+        }
     }
 
     pub(crate) fn pool_mut(&mut self, pool: PoolId) -> Option<&mut PoolNodes> {
-        self.pools.get_mut(&pool)
+        self.pools.get_mut(&pool).map(Arc::make_mut)
     }
 
     /// Updates the entry of the node `id` from `state`. Returns the node's pool, or its previous pool if the node is
@@ -430,11 +448,11 @@ impl Nodes {
         if let Some(pool) = node.map(|node| node.pool)
             && !self.pools.contains_key(&pool)
         {
-            self.pools.insert(pool, PoolNodes::new(rule(pool, state)));
+            self.pools.insert(pool, Arc::new(PoolNodes::new(rule(pool, state))));
         }
         let before = self.entries.get(&id).map(|(pool, _)| *pool);
         self.set(id, node.map(|node| (node.pool, IndexedNode::of(node, state.find_blocked_gpus(id)))));
-        if let Some(pool) = before.filter(|pool| self.pools.get(pool).is_some_and(PoolNodes::is_empty)) {
+        if let Some(pool) = before.filter(|pool| self.pool(*pool).is_some_and(PoolNodes::is_empty)) {
             self.pools.remove(&pool);
         }
         node.map(|node| node.pool).or(before)
@@ -442,19 +460,24 @@ impl Nodes {
 
     /// Updates the packing rule of `pool` for its current mix of typical tasks.
     pub(super) fn repack(&mut self, pool: PoolId, state: &State) {
-        if let Some(nodes) = self.pools.get_mut(&pool) {
+        if let Some(nodes) = self.pool_mut(pool) {
             nodes.capacities.set_rule(rule(pool, state));
         }
     }
 
     /// Removes the starts that earlier passes have found in `pool`, and returns them.
     pub(crate) fn take_kept_starts(&mut self, pool: PoolId) -> KeptStarts {
-        self.pools.get_mut(&pool).map(|nodes| std::mem::take(&mut nodes.kept_starts)).unwrap_or_default()
+        match self.pools.get_mut(&pool) {
+            Some(nodes) if !nodes.kept_starts.is_empty() => {
+                std::mem::take(&mut Arc::make_mut(nodes).kept_starts)
+            }
+            _ => KeptStarts::default(),
+        }
     }
 
     /// Keeps `starts` until `pool` or one of its nodes changes, or the expected end of an attempt there.
     pub(crate) fn keep_starts(&mut self, pool: PoolId, starts: KeptStarts) {
-        if let Some(nodes) = self.pools.get_mut(&pool) {
+        if let Some(nodes) = self.pool_mut(pool) {
             nodes.kept_starts = starts;
         }
     }
@@ -477,7 +500,7 @@ impl Nodes {
             (before, entry)
             && pool == new_pool
         {
-            if let Some(nodes) = self.pools.get_mut(&pool) {
+            if let Some(nodes) = self.pool_mut(pool) {
                 nodes.change(id, old, new);
             }
             return;
@@ -490,12 +513,12 @@ impl Nodes {
             | None => self.leaving_nodes.remove(&id),
         };
         if let Some((pool, entry)) = before
-            && let Some(nodes) = self.pools.get_mut(&pool)
+            && let Some(nodes) = self.pool_mut(pool)
         {
             nodes.take(id, entry);
         }
         if let Some((pool, entry)) = entry
-            && let Some(nodes) = self.pools.get_mut(&pool)
+            && let Some(nodes) = self.pool_mut(pool)
         {
             nodes.put(id, entry);
         }

@@ -18,7 +18,7 @@ use super::{PassDepth, PlanningPass};
 use crate::command::{Command, Entry, Observation, Place, PlanCommand};
 use crate::demand::Demand;
 use crate::ids::{NodeId, PoolId, RunId};
-use crate::index::{Index, PoolNodes, Queue};
+use crate::index::{Index, Nodes, PoolNodes, Queue};
 use crate::state::State;
 use crate::state::apply::{Changes, IndexUpdate};
 use crate::state::nodes::NodePhase;
@@ -57,15 +57,14 @@ pub(super) fn has_coming_nodes(index: &Index, pool: PoolId) -> bool {
 }
 
 impl<'a> PlacementTrial<'a> {
-    /// Forks the cluster, and applies the commands of `plan` whose position `is_included` selects. `queues` is an
-    /// index without nodes.
+    /// Forks the cluster, and applies the commands of `plan` whose position `is_included` selects. `index` is a
+    /// copy of the pass's own, in which the starts of `plan` have already taken their capacity.
     pub(super) fn new(
         input: &'a PlanInput<'a>,
-        queues: Index,
+        index: Index,
         plan: &Plan,
         is_included: &dyn Fn(usize) -> bool,
     ) -> PlacementTrial<'a> {
-        let index = queues.with_nodes(input.state);
         let mut trial = PlacementTrial {
             input,
             state: input.state.fork(),
@@ -79,6 +78,7 @@ impl<'a> PlacementTrial<'a> {
         let requested =
             plan.requests.iter().map(|command| Command::Client { key: None, command: command.clone() });
         trial.apply_entry(planned.chain(requested).collect());
+        debug_assert!(trial.index.has_nodes_of(&trial.state), "the pass took capacity for no start");
         trial
     }
 
@@ -86,10 +86,11 @@ impl<'a> PlacementTrial<'a> {
     pub(super) fn of_pool(
         input: &'a PlanInput<'a>,
         queues: &BTreeMap<PoolId, Queue>,
+        nodes: &Nodes,
         elastic: &[RunId],
         plan: &Plan,
     ) -> PlacementTrial<'a> {
-        let mut index = Index::of_queues(queues);
+        let mut index = Index::of_parts(queues, nodes);
         for id in elastic {
             index.refresh(IndexUpdate::Run(*id), input.state);
         }

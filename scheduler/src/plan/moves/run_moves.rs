@@ -200,7 +200,7 @@ impl<'a> RunMoves<'a> {
         let RunMoves { input, index, .. } = *self;
         let mut rivals = Vec::new();
         let trial = self.trial.get_or_insert_with(|| {
-            let trial = PlacementTrial::new(input, index.fork_queues(), plan, &|at| !plan.is_stop(at));
+            let trial = PlacementTrial::new(input, index.clone(), plan, &|at| !plan.is_stop(at));
             rivals = trial.list_rival_pools();
             trial
         });

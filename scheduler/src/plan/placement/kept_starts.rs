@@ -45,6 +45,10 @@ impl PartialEq for KeptStarts {
 }
 
 impl KeptStarts {
+    pub(crate) fn is_empty(&self) -> bool {
+        self.earliest.is_none() && self.without_ends.is_none()
+    }
+
     /// Returns the start of `kind` for `request`, from an earlier pass if that still holds.
     pub(crate) fn find(
         &mut self,

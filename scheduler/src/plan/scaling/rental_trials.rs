@@ -111,7 +111,7 @@ pub(super) fn choose_rentals(
 
         // If the trial cannot tell, the counts stand.
         let mut trial =
-            base.get_or_insert_with(|| PlacementTrial::of_pool(input, queues, elastic, plan)).clone();
+            base.get_or_insert_with(|| PlacementTrial::of_pool(input, queues, nodes, elastic, plan)).clone();
 
         // The nodes that are coming are ready first, and only a gang's claim makes runs wait for the new ones.
         if !has_rental && supply.coming > 0 {
@@ -193,7 +193,7 @@ pub(crate) fn drop_outdated(
         }
 
         let trial = trial.get_or_insert_with(|| {
-            let mut trial = PlacementTrial::new(input, index.fork_queues(), plan, &|_| true);
+            let mut trial = PlacementTrial::new(input, index.clone(), plan, &|_| true);
             for rival in trial.list_rival_pools() {
                 trial.boot_nodes(rival);
                 trial.settle(rival);

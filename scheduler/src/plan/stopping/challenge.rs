@@ -227,7 +227,7 @@ impl StopStage<'_> {
         let coming = nodes.pool(pool).map_or(0, |nodes| nodes.coming().len() as u64);
         let Some(queues) = self.queues.filter(|_| proposed > coming) else { return proposed };
 
-        let mut trial = PlacementTrial::of_pool(input, queues, self.elastic, plan);
+        let mut trial = PlacementTrial::of_pool(input, queues, nodes, self.elastic, plan);
         if trial.try_rental(pool, proposed - coming).is_none_or(|outcome| outcome.started.contains(&id)) {
             return proposed;
         }
