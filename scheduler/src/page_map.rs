@@ -252,6 +252,13 @@ impl<K: Key + Copy, V: Clone> PageMap<K, V> {
             .filter(move |(key, _)| range.contains(key))
     }
 
+    /// Returns the number of keys that are less than `key`. It visits each earlier page, but not its entries.
+    pub(crate) fn count_before(&self, key: &K) -> usize {
+        let (earlier, rest) = self.pages().split_at(self.page_of(key));
+        let in_page = rest.first().map_or(0, |page| page.partition_point(|(known, _)| known < key));
+        earlier.iter().map(|page| page.len()).sum::<usize>() + in_page
+    }
+
     /// Returns the entry with the highest key that is less than or equal to `key`.
     pub fn at_or_before(&self, key: K) -> Option<(K, &V)> {
         let entries = self.pages().get(self.page_of(&key))?;

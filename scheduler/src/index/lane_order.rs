@@ -8,6 +8,8 @@ use crate::page_map::PageMap;
 #[derive(Clone, Debug, Default, PartialEq)]
 pub(crate) struct LaneOrder {
     runs: PageMap<Rank, u32>,
+    /// The runs with several starts, each with the number beyond the first.
+    arrays: PageMap<Rank, u32>,
     starts: u64,
 }
 
@@ -16,6 +18,12 @@ impl LaneOrder {
     pub(super) fn set(&mut self, rank: Rank, starts: u32) {
         let before = if starts > 0 { self.runs.insert(rank, starts) } else { self.runs.remove(&rank) };
         self.starts = self.starts + u64::from(starts) - before.map_or(0, u64::from);
+
+        if starts > 1 {
+            self.arrays.insert(rank, starts - 1);
+        } else if before > Some(1) {
+            self.arrays.remove(&rank);
+        }
     }
 
     /// Returns the rank and the number of starts of each run, beginning with the run that is next.
@@ -33,20 +41,36 @@ impl LaneOrder {
         self.runs.get(&rank).map_or(0, |starts| u64::from(*starts))
     }
 
-    /// Returns the number of starts of all runs ranked before `rank`. It counts from both ends, because users mostly
-    /// query the newest and the oldest runs.
+    /// Returns the number of starts of all runs ranked before `rank`. A listing asks this for every run, so only arrays are
+    /// visited one by one.
     pub(crate) fn starts_before(&self, rank: Rank) -> u64 {
-        let mut runs = self.runs();
-        let mut before = 0;
-        let mut behind = 0;
-        loop {
-            match runs.next() {
-                Some((other, starts)) if other < rank => before += starts,
-                _ => return before,
+        let further: u64 = self.arrays.range(..rank).map(|(_, further)| u64::from(*further)).sum();
+        self.runs.count_before(&rank) as u64 + further
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{LaneOrder, Rank};
+    use crate::ids::RunId;
+    use proptest::prelude::*;
+    use std::collections::BTreeMap;
+
+    proptest! {
+        #![proptest_config(ProptestConfig::with_cases(32))]
+
+        #[test]
+        fn a_position_is_the_sum_of_all_earlier_starts(changes in prop::collection::vec((0..300u64, 0..4u32), 0..900)) {
+            let mut order = LaneOrder::default();
+            let mut model = BTreeMap::new();
+            for (run, starts) in changes {
+                order.set(Rank::of_run(RunId(run)), starts);
+                model.insert(run, u64::from(starts));
             }
-            match runs.next_back() {
-                Some((other, starts)) if other >= rank => behind += starts,
-                _ => return self.starts - behind,
+
+            for run in 0..=300 {
+                let earlier: u64 = model.range(..run).map(|(_, starts)| starts).sum();
+                prop_assert_eq!(order.starts_before(Rank::of_run(RunId(run))), earlier);
             }
         }
     }

@@ -70,6 +70,11 @@ impl Rank {
         Rank { standing: Reverse(standing), key, run: id, priority_band }
     }
 
+    #[cfg(test)]
+    pub(super) fn of_run(run: RunId) -> Rank {
+        Rank { standing: Reverse((Band::High, Band::High)), key: 0, run, priority_band: Band::High }
+    }
+
     /// Returns the id of the run that has this rank.
     pub fn run(&self) -> RunId {
         self.run

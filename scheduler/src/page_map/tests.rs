@@ -58,6 +58,7 @@ proptest! {
             prop_assert!(map.range(..=77).eq(model.range(..=77).map(|(key, value)| (*key, value))));
             for key in (0..600).step_by(7) {
                 prop_assert_eq!(map.after(&key).map(|(key, value)| (key, value)), model.range(key + 1..).next());
+                prop_assert_eq!(map.count_before(&key), model.range(..key).count());
             }
             prop_assert_eq!(map.clone().pop_first(), model.clone().pop_first());
             let bytes = rmp_serde::to_vec(&map).unwrap();
