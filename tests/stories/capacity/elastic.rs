@@ -9,10 +9,12 @@ use tidegate_tests::{TestCluster, wait};
 use super::evictions::node_folder;
 use crate::usage::prints;
 
-/// Each instance prints the files that it finds, and adds one. The first then saves every second, until it is alone.
+/// Each instance prints the files that it finds, and adds one. The first then saves every second, until it is alone. It then
+/// removes the temporary file, which a stop may have left.
 const TRAINING: &str = r#"cd "$TIDEGATE_CHECKPOINT_DIR"; echo "$RANK of $WORLD_SIZE found" $(cat part-* 2>/dev/null)
 echo $TIDEGATE_ATTEMPT.$RANK > part-$TIDEGATE_ATTEMPT-$RANK
-while [ $WORLD_SIZE != 1 ]; do sleep 1; [ $RANK != 0 ] || { date > .clock && mv .clock clock; }; done"#;
+while [ $WORLD_SIZE != 1 ]; do sleep 1; [ $RANK != 0 ] || { date > .clock && mv .clock clock; }; done
+rm -f .clock"#;
 
 fn limit_pool(cluster: &TestCluster, nodes: u32) -> Result<()> {
     let pool = json!({"type": "amlcompute", "name": "cheap", "size": "Standard_D2s_v3", "tier": "low_priority",
