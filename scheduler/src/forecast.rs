@@ -55,7 +55,7 @@ pub use duration_model::{DurationModel, NodeLoss};
 pub use estimate::schedule::{ExpectedSchedule, ScheduledAttempt, forecast_schedule, forecast_starts};
 pub use estimate::{Estimate, EstimateEffort, UnknownStart, estimate};
 pub use expected_durations::{LikelyDurations, NothingEnds};
-pub use find_blockers::{choose_main_reason, reasons};
+pub use find_blockers::{choose_main_reason, find_quick_reasons, reasons};
 pub use fork::{Fork, IndexedFork};
 pub use policy_effects::{list_newly_blocked, list_newly_stopped};
 pub use pool_use::{ShareFractions, TeamFractions, list_shares};

@@ -114,6 +114,26 @@ pub fn reasons(present: &mut IndexedFork, id: RunId) -> Vec<Blocker> {
     reasons
 }
 
+/// Returns those [`reasons`] of the waiting run `id` that need no look at nodes or quota: its own conditions, or else the
+/// number of runs ahead of it. They are cheap enough for every row of a long list.
+pub fn find_quick_reasons(present: &IndexedFork, id: RunId) -> Vec<Blocker> {
+    let state = present.state();
+    let Some(run) = state.run(id) else { return Vec::new() };
+    let Some(pool) = state.pool(run.pool) else { return Vec::new() };
+    if let Some(halt) = find_halt(present, run, pool) {
+        return vec![halt];
+    }
+
+    let mut reasons = Vec::new();
+    add_run_limits(state, (id, run), &mut reasons);
+    reasons.extend(find_deferral(&present.fork.plan_input(), run));
+    if reasons.is_empty() {
+        let ahead = present.position(id).ahead;
+        reasons.extend((ahead > 0).then(|| Blocker::Queue { pool: pool.settings.name.clone(), ahead }));
+    }
+    reasons
+}
+
 /// Adds how many runs go before a run, and why.
 fn add_queue_reasons(
     present: &mut IndexedFork,

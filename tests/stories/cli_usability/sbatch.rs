@@ -174,6 +174,24 @@ fn listed_jobs_have_the_fields_of_jobs_that_are_named() -> Result<()> {
     Ok(())
 }
 
+#[test]
+fn every_job_of_a_long_queue_has_a_reason_and_the_first_have_a_start() -> Result<()> {
+    let cluster = TestCluster::up()?;
+    cluster.apply(PAIR)?;
+    let lines = r#"submit() { sbatch --parsable -p pair -N 2 --exclusive -t 60 --wrap 'sleep 1000' "$@"; }
+        running=$(submit); until [ $(squeue -h -j $running -o %t) = R ]; do sleep 0.1; done
+        first=$(submit); ids=$first,$(submit -d afterok:$first)
+        for _ in $(seq 110); do last=$(submit); done
+        squeue -h -t PD -o %r | uniq -c; squeue -h -j $ids,$last -o %r; squeue -h -t PD -o %S | head -n 1"#;
+    let output = run_stdout(&cluster, &format!("{LINKS}\n{lines}"))?;
+
+    let words = Vec::from_iter(output.split_whitespace());
+    let (reasons, [start]) = words.split_at(9) else { panic!("{output}") };
+    assert_eq!(reasons.join(" "), "1 Resources 1 Dependency 110 Priority Resources Dependency Priority");
+    assert!(start.starts_with("20"), "{output}");
+    Ok(())
+}
+
 /// Asks about itself, submits its successor, and tries what its token must not do.
 const ASKS_AND_RESUBMITS: &str = r#"#!/bin/bash -e
 #SBATCH --time=10 --output=out --open-mode=append
@@ -421,9 +439,9 @@ fn a_running_job_is_requeued_from_outside_and_its_failed_step_is_listed() -> Res
 #[test]
 fn srun_prints_the_same_version_inside_a_job() -> Result<()> {
     let cluster = TestCluster::up()?;
-    let lines = "srun -V
+    let lines = "srun -V; sbatch --version
         sbatch --wait -o out --wrap 'srun --version; srun echo a --version' >&2; cat out";
-    let expected = "slurm 22.05.8\nslurm 22.05.8\na --version\n";
+    let expected = "slurm 22.05.8\nslurm 22.05.8\nslurm 22.05.8\na --version\n";
     assert_eq!(run_stdout(&cluster, &format!("{LINKS}\n{lines}"))?, expected);
     Ok(())
 }

@@ -1,6 +1,7 @@
 //! Finds the jobs that a command names by their IDs, or selects by filters.
 
 use super::expand_lists;
+use super::listing::list_open_states;
 use super::machines::SlurmCluster;
 use super::record::{JobRun, STATES, SlurmJob, SlurmState, split_task_name};
 use super::times::{to_seconds, to_wall};
@@ -8,7 +9,7 @@ use clap::Args;
 use std::collections::BTreeMap;
 use std::env;
 use std::rc::Rc;
-use tidegate_api::{RunDetails, RunState, RunSummary, Timestamp, format_wall};
+use tidegate_api::{RunDetails, RunSummary, Timestamp, format_wall};
 use tidegate_client::{Client, ClientError, RunSelection};
 use tidegate_console::error::CliError;
 use tidegate_console::global_options::{GlobalOptions, find_calling_run};
@@ -124,9 +125,7 @@ impl JobFilter {
             }
             // Query unfinished runs last, so that their entries, which include the wait reasons, replace earlier
             // duplicates.
-            let states =
-                RunState::ALL.iter().filter(|state| !state.is_over()).map(RunState::to_string).collect();
-            selections.push(RunSelection { states, reasons: true, ..all });
+            selections.push(RunSelection { states: list_open_states(), reasons: true, ..all });
         }
         let ended_since = self.history.map_or(0, |history| history.ended_since);
         let mut runs = BTreeMap::new();

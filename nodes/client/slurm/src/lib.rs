@@ -30,7 +30,7 @@ use clap::{Args, CommandFactory, FromArgMatches, Parser};
 pub use jobs::{JobReference, find_job_references};
 pub use machines::SlurmCluster;
 pub use policy::{apply_nice, find_class, list_partition_machines};
-use std::ffi::OsString;
+use std::ffi::{OsStr, OsString};
 use std::path::Path;
 use tidegate_console::error::CliError;
 use tidegate_console::global_options::{GlobalOptions, is_in_batch_script};
@@ -93,13 +93,21 @@ enum SlurmTool {
     Sstat(efficiency::SstatArgs),
 }
 
+fn is_version_option(word: &OsStr) -> bool {
+    word == "--version" || word == "-V"
+}
+
 impl SlurmToolArgs {
     /// Rewrites the process's arguments to `tidegate as-slurm -- TOOL ...` if the program was started through a link
     /// with the name of a Slurm tool. Otherwise returns them unchanged.
     pub fn prepare_args(args: impl Iterator<Item = OsString>) -> impl Iterator<Item = OsString> {
         let mut args: Vec<OsString> = args.collect();
         let is_called = |name: &str| args.first().is_some_and(|program| Path::new(program).ends_with(name));
-        if let Some((name, _)) = TOOLS.into_iter().find(|(name, _)| is_called(name)) {
+
+        // All tools have the same version. Any other call of `sbatch` is a submission.
+        let asks_sbatch_version = is_called("sbatch") && args.len() == 2 && is_version_option(&args[1]);
+        let tool = TOOLS.into_iter().map(|(name, _)| name).find(|name| is_called(name));
+        if let Some(name) = tool.or(asks_sbatch_version.then_some("sbatch")) {
             args.splice(..1, ["tidegate", "as-slurm", "--", name].map(OsString::from));
         }
         args.into_iter()
@@ -109,7 +117,7 @@ impl SlurmToolArgs {
         let (name, args) = (self.words[0].as_str(), &self.words[1..]);
         match name {
             // Tools choose their options by this version.
-            _ if args == ["--version"] || args == ["-V"] => print_line("slurm 22.05.8"),
+            _ if args.len() == 1 && is_version_option(args[0].as_ref()) => print_line("slurm 22.05.8"),
             // Inside a batch script, delegate to the job's own `srun`. The script may have put this symlink first in
             // its `PATH`.
             "srun" if is_in_batch_script() => launcher::replace_with_part("srun", args),

@@ -1,10 +1,12 @@
 //! Fetches the details of listed runs in batches, so that a table does not take a request for each row.
 
-use std::cell::RefCell;
+use crate::machines::fetch_once;
+use std::cell::{OnceCell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
 use tidegate_api::{RunDetails, RunState, RunSummary};
-use tidegate_client::{Client, ClientError};
+use tidegate_client::{Client, ClientError, RunSelection};
+use tidegate_console::paging::all_pages;
 
 /// The length of the names in one request. Proxies refuse a request line of 8 KiB.
 const MAX_QUERY_BYTES: usize = 6000;
@@ -37,6 +39,8 @@ pub(crate) struct RunListing {
     unfetched: RefCell<BTreeMap<RunLikeness, BTreeSet<String>>>,
     /// The details that came with those of another run, by name.
     fetched: RefCell<BTreeMap<String, RunDetails>>,
+    /// The milliseconds until each waiting run should start, by name.
+    starts: OnceCell<BTreeMap<String, u64>>,
 }
 
 impl RunListing {
@@ -45,7 +49,18 @@ impl RunListing {
         for run in runs {
             unfetched.entry(RunLikeness::of(run)).or_default().insert(run.name.clone());
         }
-        RunListing { unfetched: unfetched.into(), fetched: RefCell::default() }
+        RunListing { unfetched: unfetched.into(), fetched: RefCell::default(), starts: OnceCell::new() }
+    }
+
+    /// Returns the milliseconds until `run` should start, from one forecast for the front of each queue.
+    pub(crate) fn find_wait(&self, client: &Client, run: &RunSummary) -> Result<Option<u64>, ClientError> {
+        let fetch = || {
+            let selection =
+                RunSelection { states: list_open_states(), starts: true, ..RunSelection::default() };
+            let runs = all_pages(&|cursor| client.runs(&selection, 1000, cursor))?;
+            Ok(runs.into_iter().filter_map(|run| Some((run.name, run.starts_in_ms?))).collect())
+        };
+        Ok(fetch_once(&self.starts, fetch)?.get(&run.name).copied())
     }
 
     /// Returns the details of `run`, which the caller keeps.
@@ -65,6 +80,10 @@ impl RunListing {
             None => client.run(&run.name, None),
         }
     }
+}
+
+pub(crate) fn list_open_states() -> Vec<String> {
+    RunState::ALL.iter().filter(|state| !state.is_over()).map(RunState::to_string).collect()
 }
 
 /// Returns `first` and as many of the `others` as fit in a request. Those that follow it are likely to be needed next.

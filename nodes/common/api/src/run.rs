@@ -186,14 +186,15 @@ pub struct RunSummary {
     /// only in lists with `details`, for the first 100 waiting runs of a page.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub waits_for: Vec<String>,
-    /// The `details` of each reason in the run's explanation. Present only in lists with `reasons`, for the first 100
-    /// waiting runs of a page.
+    /// The `details` of each reason in the run's explanation. Present only in lists with `reasons`. If over 100 runs
+    /// of a page wait, only those among the first 100 of their queue have the reasons that concern nodes and quota.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub wait_details: Vec<serde_json::Value>,
     /// The most informative of the reasons in `waits_for`, as a sentence.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub wait_reason: Option<String>,
-    /// The median estimate of the time until the next element starts, in milliseconds. Present only with `waits_for`.
+    /// The median estimate of the time until the next element starts, in milliseconds. Present only with `waits_for`, or in lists with
+    /// `starts`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub starts_in_ms: Option<u64>,
     /// The cost of the run and its descendants on rented VMs, in US dollars. Only in lists with `details`.

@@ -29,6 +29,8 @@ pub struct RunSelection {
     pub details: bool,
     /// Whether to also return the details of the reasons why runs wait.
     pub reasons: bool,
+    /// Whether to also return when the runs at the front of their queues should start.
+    pub starts: bool,
     /// Whether to also list steps and other child runs.
     pub children: bool,
 }
@@ -47,6 +49,7 @@ impl RunSelection {
             children,
             details: _,
             reasons: _,
+            starts: _,
         } = self.clone();
         present([
             ("state", (!states.is_empty()).then(|| states.join(","))),
@@ -175,6 +178,7 @@ impl Client {
             ("limit", Some(limit.to_string())),
             ("details", which.details.then(|| "true".to_owned())),
             ("reasons", which.reasons.then(|| "true".to_owned())),
+            ("starts", which.starts.then(|| "true".to_owned())),
             ("cursor", cursor),
         ]));
         self.get("/runs", &query)

@@ -77,6 +77,7 @@ impl RunListArgs {
             mine: self.mine,
             details: !self.quiet,
             reasons: false,
+            starts: false,
             children: self.children,
         };
         let page = client.runs(&filters, self.limit.unwrap_or(LIMIT), self.cursor.clone())?;

@@ -79,17 +79,21 @@ impl SlurmJob {
         Ok(exact.unwrap_or(name))
     }
 
-    /// Returns the start, or for a pending job the estimate of `tidegate explain`.
+    /// Returns the start, or for a pending job an estimate.
     pub(crate) fn estimate_start(&self) -> Result<Option<u64>, ClientError> {
         let known = self.predict_start()?;
         if known.is_some() || self.state() != PENDING || self.summary().held {
             return Ok(known);
         }
         let estimate = || {
-            let estimate = self.client().explain_run(&self.summary().name)?.advice.estimate;
-            Ok(estimate
-                .and_then(|estimate| estimate.p50_ms.or(estimate.latest_ms))
-                .map(|ms| now() + ms / 1000))
+            let wait = match &self.run.source {
+                JobOrigin::Listed { listing, .. } => listing.find_wait(self.client(), self.summary())?,
+                JobOrigin::Named { .. } => {
+                    let estimate = self.client().explain_run(&self.summary().name)?.advice.estimate;
+                    estimate.and_then(|estimate| estimate.p50_ms.or(estimate.latest_ms))
+                }
+            };
+            Ok(wait.map(|ms| now() + ms / 1000))
         };
         fetch_once(&self.run.estimated_start, estimate).copied()
     }

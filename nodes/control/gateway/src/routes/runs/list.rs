@@ -39,6 +39,9 @@ pub(crate) struct RunListQuery {
     /// Adds `wait_details`, which is quicker than `details`.
     #[serde(default)]
     reasons: bool,
+    /// Adds `starts_in_ms` for the runs whose `wait_details` would be complete, and looks further ahead than `details`.
+    #[serde(default)]
+    starts: bool,
     /// Largest number of runs per page: 1 to 1000, 100 if absent.
     limit: Option<usize>,
     /// `next_cursor` of the previous page. Every page but the last one is full.
@@ -74,6 +77,9 @@ pub(crate) async fn list(
     }
     if query.reasons {
         details::add_reasons(&app, &mut found, place).await?;
+    }
+    if query.starts {
+        details::add_starts(&app, &mut found).await?;
     }
     if query.last_errors {
         details::add_last_errors(&app, &mut found).await?;

@@ -7,7 +7,7 @@ use crate::history_view;
 use crate::problem::ApiError;
 use crate::routes::runs::explain::forecast_fork;
 use serde_json::{Value, json};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use tidegate_api::{BlockageSubject, RunState, RunSummary};
 use tidegate_reconcile::runs::costs;
 use tidegate_reconcile::trees::pipeline::plan_of_run;
@@ -20,6 +20,8 @@ const COMMAND_CHARACTERS: usize = 200;
 const MAX_EXPLAINED: usize = 100;
 /// The budget for the estimates of one list. It is small, because clients poll lists.
 const FORECAST_STEPS: u64 = 2000;
+/// The budget if the caller has asked for the starts alone.
+const START_STEPS: u64 = 10_000;
 
 /// Where a page lies in its list.
 #[derive(Clone, Copy)]
@@ -71,7 +73,7 @@ pub(super) async fn add(
     for (_, run) in runs.iter_mut() {
         run.warnings = app.controller.blockage_warnings(&BlockageSubject::run(&run.workspace, &run.name));
     }
-    let waiting = select_explained(runs);
+    let waiting = Vec::from_iter(runs.iter_mut().filter(|(_, run)| is_waiting(run)).take(MAX_EXPLAINED));
     let ids: Vec<RunId> = waiting.iter().map(|(id, _)| *id).collect();
     let Some(&first) = ids.first() else { return Ok(()) };
     let fork = app.read(forecast_fork).await?;
@@ -94,27 +96,65 @@ pub(super) async fn add_reasons(
     runs: &mut [(RunId, RunSummary)],
     place: PagePlace,
 ) -> Result<(), ApiError> {
-    let waiting = select_explained(runs);
+    let waiting = Vec::from_iter(runs.iter_mut().filter(|(_, run)| is_waiting(run)));
     let ids: Vec<RunId> = waiting.iter().map(|(id, _)| *id).collect();
     let Some(&first) = ids.first() else { return Ok(()) };
 
     let fork = app.read(forecast_fork).await?;
     let explained = run_blocking(move || {
         let mut present = place.index_fork(fork, first);
-        Ok::<_, ApiError>(ids.into_iter().map(|id| find_reasons(&mut present, id)).collect::<Vec<_>>())
+        let front = select_front(&present, &ids);
+        let explain = |id| {
+            if front.contains(&id) {
+                find_reasons(&mut present, id).1
+            } else {
+                forecast::find_quick_reasons(&present, id)
+            }
+        };
+        Ok::<_, ApiError>(Vec::from_iter(ids.into_iter().map(explain)))
     });
-    for ((_, run), (_, reasons)) in waiting.into_iter().zip(explained.await?) {
+    for ((_, run), reasons) in waiting.into_iter().zip(explained.await?) {
         run.wait_details = reasons.iter().map(|reason| json!(reason)).collect();
     }
     Ok(())
 }
 
-/// Returns the waiting runs for which a page has reasons.
-fn select_explained(runs: &mut [(RunId, RunSummary)]) -> Vec<&mut (RunId, RunSummary)> {
-    let waits = |run: &RunSummary| {
-        run.elements.queued > 0 || run.children.is_some_and(|children| children.queued > 0)
+/// Adds the expected starts of the runs at the front of their queues, from one simulation.
+pub(super) async fn add_starts(app: &App, runs: &mut [(RunId, RunSummary)]) -> Result<(), ApiError> {
+    let ids = Vec::from_iter(runs.iter().filter(|(_, run)| is_waiting(run)).map(|(id, _)| *id));
+    if ids.is_empty() {
+        return Ok(());
+    }
+
+    let fork = app.read(forecast_fork).await?;
+    let starts = run_blocking(move || {
+        let present = IndexedFork::of(fork);
+        Ok::<_, ApiError>(forecast::forecast_starts(&present, &select_front(&present, &ids), START_STEPS))
+    });
+    let starts = starts.await?;
+    for (id, run) in runs {
+        run.starts_in_ms = starts.get(id).map(|span| span.0);
+    }
+    Ok(())
+}
+
+/// Returns those of a page's `waiting` runs that are worth a close look: all of a few, or else those that are about to be next.
+fn select_front(present: &IndexedFork, waiting: &[RunId]) -> BTreeSet<RunId> {
+    if waiting.len() <= MAX_EXPLAINED {
+        return waiting.iter().copied().collect();
+    }
+
+    let count_ahead = |id: &RunId| match forecast::find_quick_reasons(present, *id)[..] {
+        [] => Some((0, *id)),
+        [Blocker::Queue { ahead, .. }] if ahead < MAX_EXPLAINED as u64 => Some((ahead, *id)),
+        _ => None,
     };
-    runs.iter_mut().filter(|(_, run)| waits(run)).take(MAX_EXPLAINED).collect()
+    let by_place = BTreeSet::from_iter(waiting.iter().filter_map(count_ahead));
+    by_place.into_iter().take(MAX_EXPLAINED).map(|(_, id)| id).collect()
+}
+
+fn is_waiting(run: &RunSummary) -> bool {
+    run.elements.queued > 0 || run.children.is_some_and(|children| children.queued > 0)
 }
 
 /// Returns the run that stands for `id`, and why it waits. A parent is represented by the child that delays it.
