@@ -152,7 +152,9 @@ fn to_figures(row: &GrowthRow, growth: RowGrowth, size: u64, divisor: u64) -> Ve
         );
     }
     // A goal is for the size in the table.
-    if let Some(goal) = row.goal_seconds.filter(|_| divisor == 1) {
+    if divisor == 1
+        && let Some(goal) = row.goal_seconds
+    {
         let cost =
             BenchFigure::new(format!("growth_{}", row.name), growth.large.server.as_secs_f64(), "s of CPU");
         figures.push(cost.target(FigureBound::Below(goal)));

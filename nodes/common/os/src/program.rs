@@ -22,7 +22,11 @@ pub fn find_full_program(command: &Path) -> Option<PathBuf> {
 
 /// Returns the file that users start to run `program`: the client if one is installed in front of it, or else `program`.
 pub fn find_command(program: &Path) -> PathBuf {
-    let prefix = program.ancestors().nth(3).filter(|_| program.ends_with(FULL_PROGRAM));
+    if !program.ends_with(FULL_PROGRAM) {
+        return program.to_owned();
+    }
+
+    let prefix = program.ancestors().nth(3);
     let client = prefix.map(|prefix| prefix.join("bin/tidegate")).filter(|client| client.is_file());
     client.unwrap_or_else(|| program.to_owned())
 }

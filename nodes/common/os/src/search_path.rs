@@ -54,7 +54,11 @@ pub fn find_tool(named: Option<&Path>, defaults: &[&str]) -> Option<PathBuf> {
 /// Finds the program `named` in a configuration or, if none is named, `uv`. Also looks beside the command `tidegate`, where the
 /// wheel installs `uv`, because that directory need not be in `PATH`.
 pub fn find_uv(named: Option<&Path>) -> Option<PathBuf> {
-    find_tool(named, &["uv"]).or_else(|| beside_command("uv").filter(|_| named.is_none()))
+    let found = find_tool(named, &["uv"]);
+    if named.is_some() {
+        return found;
+    }
+    found.or_else(|| beside_command("uv"))
 }
 
 /// Finds `py-spy` in `PATH`, or else beside the command `tidegate`, where the wheel installs it.

@@ -72,7 +72,8 @@ impl GrowthScene {
         for name in PROGRAMS.split(' ') {
             symlink(&program, server.file("bin").join(name))?;
         }
-        let (connection, chance) = (server.connect(), StdRng::seed_from_u64(seed));
+        let connection = server.connect();
+        let chance = StdRng::seed_from_u64(seed);
         Ok(GrowthScene { agents: Vec::new(), server, connection, size, chance, python })
     }
 

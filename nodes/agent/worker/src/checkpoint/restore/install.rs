@@ -409,7 +409,9 @@ fn note_replaced_code(save: &CheckpointSave, folder: &AttemptFolder) -> io::Resu
     let restored = save.entries.iter().filter_map(|entry| entry.path.strip_prefix(WORKING_COPY));
     let replaced: Vec<&str> = restored.filter(|path| code.contains(path)).collect();
     if !replaced.is_empty() {
-        replaced.into_iter().for_each(|path| code.note_replaced(path));
+        for path in replaced {
+            code.note_replaced(path);
+        }
         folder.write_code_files(&code)?;
     }
     Ok(code)
