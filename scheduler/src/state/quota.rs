@@ -30,7 +30,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use tidegate_types::names::check_name;
 pub use tidegate_types::settings::{Account, QuotaOwner};
-use tree::{GrantObstacle, QuotaTree, Scope, UNLIMITED};
+use tree::{GrantObstacle, QuotaTree, Scope, ScopePath, UNLIMITED};
 
 /// Refuses an allowance that is inconsistent or too large.
 pub(super) fn check(key: &QuotaKey, allowance: Option<&Allowance>) -> Result<(), Refusal> {
@@ -93,15 +93,10 @@ impl TreeKey {
     }
 }
 
-/// Returns the tree of `key`, and the scope of its branch there.
-fn split_key(key: &QuotaKey) -> (TreeKey, Scope) {
+/// Returns the tree of `key`, and the path to its branch there.
+fn split_key(key: &QuotaKey) -> (TreeKey, ScopePath) {
     let tree = TreeKey { region: key.region.clone(), family: key.family.clone(), tier: key.tier };
-    let scope = match (&key.workspace, &key.team) {
-        (None, _) => Scope::Region,
-        (Some(workspace), None) => Scope::Workspace(workspace.clone()),
-        (Some(workspace), Some(team)) => Scope::Team(workspace.clone(), team.clone()),
-    };
-    (tree, scope)
+    (tree, ScopePath::new(key.workspace.as_deref(), key.team.as_deref()))
 }
 
 /// An account whose quota blocks a grant.
@@ -155,22 +150,22 @@ impl Quota {
     }
 
     fn find_branch(&self, key: &QuotaKey) -> Option<&tree::Branch> {
-        let (tree, scope) = split_key(key);
-        self.trees.get(&tree)?.branch(&scope)
+        let (tree, path) = split_key(key);
+        self.trees.get(&tree)?.branch(path.last())
     }
 
     /// Sets the allowance of `key`, or removes it if `allowance` is `None`.
     pub fn set(&mut self, key: &QuotaKey, allowance: Option<Allowance>, now: Now) {
-        let (tree, scope) = split_key(key);
-        Arc::make_mut(self.trees.entry(tree.clone()).or_default()).set(&scope, allowance, now);
+        let (tree, path) = split_key(key);
+        Arc::make_mut(self.trees.entry(tree.clone()).or_default()).set(&path, allowance, now);
         self.drop_if_empty(&tree, now);
     }
 
     /// Adds `amount` vCPU-milliseconds to what the account `key` has spent of its budget.
     fn spend(&mut self, key: &QuotaKey, amount: u64, now: Now) {
-        let (tree, scope) = split_key(key);
+        let (tree, path) = split_key(key);
         if let Some(tree) = self.trees.get_mut(&tree) {
-            Arc::make_mut(tree).spend(&scope, amount, now);
+            Arc::make_mut(tree).spend(path.last(), amount, now);
         }
     }
 
@@ -246,9 +241,9 @@ impl Quota {
     /// Returns the number of further vCPUs that `account` may have, by the stricter of its two trees. The result is
     /// negative if the usage exceeds the quota.
     pub fn available(&self, account: &Account, now: Now) -> i64 {
-        let scope = Scope::from_account(account);
+        let path = ScopePath::of(account);
         let trees = TreeKey::list_for(account).filter_map(|tree| self.trees.get(&tree));
-        trees.map(|tree| tree.available(&scope, now)).min().unwrap_or(UNLIMITED)
+        trees.map(|tree| tree.available(&path, now)).min().unwrap_or(UNLIMITED)
     }
 
     /// Returns `true` if any account uses more vCPUs than it may.
@@ -259,8 +254,8 @@ impl Quota {
     /// Returns the order in which `account` sheds nodes while a limit is exceeded, from 0 (first) to 2. Returns `None`
     /// if the account does not contribute to the excess.
     pub(crate) fn excess_rank(&self, account: &Account) -> Option<u8> {
-        let scope = Scope::from_account(account);
-        TreeKey::list_for(account).filter_map(|tree| self.trees.get(&tree)?.excess_rank(&scope)).min()
+        let path = ScopePath::of(account);
+        TreeKey::list_for(account).filter_map(|tree| self.trees.get(&tree)?.excess_rank(&path)).min()
     }
 
     /// Returns the number of further nodes, of `vcpu` vCPUs each, that fit in the quota of `account`.
@@ -286,17 +281,18 @@ impl Quota {
         }
 
         with_owners.any(|tree| {
-            let borrows = |scope: Scope| tree.branch(&scope).is_some_and(|branch| branch.borrowed() > 0);
-            let may_leave_team = from.team.is_none() || borrows(Scope::from_account(from));
+            let borrows = |scope: &Scope| tree.branch(scope).is_some_and(|branch| branch.borrowed() > 0);
+            let may_leave_team = from.team.is_none() || borrows(ScopePath::of(from).last());
             may_leave_team
-                && (from.workspace == to.workspace || borrows(Scope::Workspace(from.workspace.clone())))
+                && (from.workspace == to.workspace || borrows(&Scope::Workspace(from.workspace.clone())))
         })
     }
 
     /// Returns the number of vCPUs that `account` owns, and gets back when it needs them.
     pub fn owned(&self, account: &Account) -> u64 {
-        let own = |key: &QuotaKey| key.workspace.as_ref().and_then(|_| self.allowance(key));
-        account.keys().iter().filter_map(own).map(|allowance| allowance.nominal).max().unwrap_or(0)
+        let path = ScopePath::of(account);
+        let trees = TreeKey::list_for(account).filter_map(|key| self.trees.get(&key));
+        trees.map(|tree| tree.find_owned(&path)).max().unwrap_or(0)
     }
 
     /// Returns `true` if `account` could have `vcpu` vCPUs if no other account had any.
@@ -307,11 +303,11 @@ impl Quota {
 
     /// Returns all accounts whose quota blocks a grant of `vcpu` vCPUs to `account`, each with the reason.
     pub fn exhausted(&self, account: &Account, vcpu: u64, now: Now) -> Vec<Exhausted> {
-        let own_scope = Scope::from_account(account);
+        let path = ScopePath::of(account);
         let mut exhausted = Vec::new();
         for tree_key in TreeKey::list_for(account) {
             let Some(tree) = self.trees.get(&tree_key) else { continue };
-            for (scope, obstacle) in tree.obstacles(&own_scope, vcpu, now) {
+            for (scope, obstacle) in tree.obstacles(&path, vcpu, now) {
                 let key = tree_key.key(&scope);
                 if let Some(why) = self.explain_obstacle(&key, obstacle, now) {
                     exhausted.push(Exhausted { key, why });
@@ -339,12 +335,9 @@ impl Quota {
 
     /// Returns the time until `account` has a new budget on all levels, or `None` if no budget is used up.
     pub fn resets_in(&self, account: &Account, now: Now) -> Option<Millis> {
-        let used_up =
-            self.exhausted(account, 0, now).into_iter().filter_map(|exhausted| match exhausted.why {
-                Why::Budget { resets_in, .. } => Some(resets_in),
-                Why::Limit { .. } | Why::Lent { .. } => None,
-            });
-        used_up.max()
+        let path = ScopePath::of(account);
+        let trees = TreeKey::list_for(account).filter_map(|key| self.trees.get(&key));
+        trees.filter_map(|tree| tree.find_renewal(&path, now)).max()
     }
 
     /// Returns the position that `account` would have in the fair-share order after a grant of `vcpu` vCPUs.
@@ -366,14 +359,14 @@ impl Quota {
             trees.extend(TreeKey::list_for(account).next().and_then(|of_family| self.trees.get(&of_family)));
         }
 
-        let scope = Scope::from_account(account);
+        let path = ScopePath::of(account);
         let mut worst = Standing { workspace: (false, Ratio::NOTHING), own: (false, Ratio::NOTHING) };
         for tree in trees {
             // An account can borrow only where some account owns quota.
             let choose_worse = |(has_borrowed, highest): Level, (borrows, share): Level| {
                 (has_borrowed || (borrows && tree.has_owners()), highest.max(share))
             };
-            let Standing { workspace, own } = tree.compute_standing(&scope, vcpu, lately);
+            let Standing { workspace, own } = tree.compute_standing(&path, vcpu, lately);
             worst = Standing {
                 workspace: choose_worse(worst.workspace, workspace),
                 own: choose_worse(worst.own, own),
@@ -393,18 +386,18 @@ impl Quota {
     }
 
     fn count(&mut self, account: &Account, stage: Stage, vcpu: u64, granted: bool, now: Now) {
-        let scope = Scope::from_account(account);
+        let path = ScopePath::of(account);
         for key in TreeKey::list_for(account) {
-            Arc::make_mut(self.trees.entry(key).or_default()).charge(&scope, stage, vcpu, granted, now);
+            Arc::make_mut(self.trees.entry(key).or_default()).charge(&path, stage, vcpu, granted, now);
         }
     }
 
     /// Refunds to `account` the `vcpu` vCPUs of a node in `stage`.
     pub fn refund(&mut self, account: &Account, stage: Stage, vcpu: u64, now: Now) {
-        let scope = Scope::from_account(account);
+        let path = ScopePath::of(account);
         for key in TreeKey::list_for(account) {
             if let Some(tree) = self.trees.get_mut(&key) {
-                Arc::make_mut(tree).refund(&scope, stage, vcpu, now);
+                Arc::make_mut(tree).refund(&path, stage, vcpu, now);
             }
             self.drop_if_empty(&key, now);
         }

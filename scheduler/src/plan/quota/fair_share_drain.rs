@@ -18,7 +18,7 @@ use crate::plan::scaling::scale::min_nodes;
 use crate::plan::stopping::victims::cooldown_ends;
 use crate::resources::Tier;
 use crate::state::pools::Pool;
-use crate::state::quota::{Account, Now, Quota, Standing};
+use crate::state::quota::{Account, Level, Now, Quota, Standing};
 use crate::time::Millis;
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet, BinaryHeap};
@@ -230,6 +230,7 @@ impl<'a> DrainSearch<'a> {
     ) -> bool {
         let mut skipped = Vec::new();
         let mut refused = BTreeSet::new();
+        let reached = self.projected.held.share(&self.request.account, self.request.batch_vcpu());
         while !self.has_quota() && self.taken.len() < max && refused.len() < MAX_REFUSALS {
             let Some(mut donor) = donors.pop() else { break };
             let Some(pool) = self.input.state.pool(donor.pool.0) else { continue };
@@ -240,6 +241,14 @@ impl<'a> DrainSearch<'a> {
             let share = self.projected.held.share(&account, 0);
             if share < donor.share {
                 donors.push(DonorPool { share, ..donor });
+                continue;
+            }
+
+            // Most searches end here, because an owner gives no busy node to one that would then have more.
+            let has_less = self.select_level(&account, share) < self.select_level(&account, reached);
+            let has_same_owner = account.owner() == self.request.account.owner();
+            if donor.idle == 0 && has_less && !has_same_owner && !mutants::is(Mutant::GiveAll) {
+                skipped.push(donor);
                 continue;
             }
 
@@ -362,15 +371,17 @@ impl<'a> DrainSearch<'a> {
             return donor.has.saturating_sub(vcpu) >= request.has + stay * request.vcpu + needed;
         }
 
-        // Shares are compared between siblings: workspaces, or teams of one workspace.
-        let part = |standing: Standing| {
-            if account.workspace == request.account.workspace { standing.own } else { standing.workspace }
-        };
+        let part = |standing| self.select_level(&account, standing);
         let share = |account, more| part(self.projected.held.share(account, more));
         let stands = |account, more| part(self.projected.later.standing(account, more, self.now));
         self.projected.later.may_go(&account, &request.account)
             && share(&account, 0) >= share(&request.account, needed)
             && stands(&account, vcpu) > stands(&request.account, needed)
+    }
+
+    /// Returns the level at which the requester is compared with `donor`: as workspaces, or as teams of one workspace.
+    fn select_level(&self, donor: &Account, standing: Standing) -> Level {
+        if donor.workspace == self.request.account.workspace { standing.own } else { standing.workspace }
     }
 
     /// Returns the busy node of the pool `id` that should be free first. If a drain in this pool took too long, another

@@ -10,7 +10,7 @@ use super::history::DecayingUse;
 use super::usage::{Stage, Usage};
 use crate::allowance::Allowance;
 use crate::mutants::{self, Mutant};
-use crate::time::WallMicros;
+use crate::time::{Millis, WallMicros};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
@@ -26,13 +26,6 @@ pub(super) enum Scope {
 }
 
 impl Scope {
-    pub(super) fn from_account(account: &Account) -> Scope {
-        match &account.team {
-            Some(team) => Scope::Team(account.workspace.clone(), team.clone()),
-            None => Scope::Workspace(account.workspace.clone()),
-        }
-    }
-
     fn parent(&self) -> Option<Scope> {
         match self {
             Scope::Region => None,
@@ -40,15 +33,27 @@ impl Scope {
             Scope::Team(workspace, _) => Some(Scope::Workspace(workspace.clone())),
         }
     }
+}
 
-    /// Returns all accounts from the region down to this one.
-    pub(super) fn path(&self) -> Vec<Scope> {
-        let mut path = vec![self.clone()];
-        while let Some(parent) = path[path.len() - 1].parent() {
-            path.push(parent);
-        }
-        path.reverse();
-        path
+/// The accounts from the region down to one of them. An operation on the ledger builds it once for all its trees.
+pub(super) struct ScopePath(Vec<Scope>);
+
+impl ScopePath {
+    pub(super) fn new(workspace: Option<&str>, team: Option<&str>) -> ScopePath {
+        let mut path = Vec::with_capacity(3);
+        path.push(Scope::Region);
+        path.extend(workspace.map(|workspace| Scope::Workspace(workspace.to_owned())));
+        path.extend(workspace.zip(team).map(|(workspace, team)| Scope::Team(workspace.into(), team.into())));
+        ScopePath(path)
+    }
+
+    pub(super) fn of(account: &Account) -> ScopePath {
+        ScopePath::new(Some(&account.workspace), account.team.as_deref())
+    }
+
+    /// Returns the account to which the path leads.
+    pub(super) fn last(&self) -> &Scope {
+        &self.0[self.0.len() - 1]
     }
 }
 
@@ -169,12 +174,25 @@ impl QuotaTree {
         self.has_owners
     }
 
-    pub(super) fn set(&mut self, scope: &Scope, allowance: Option<Allowance>, now: Now) {
-        for part in scope.path() {
-            self.branches.entry(part).or_default();
+    /// Returns the largest quota that a workspace or a team on `path` owns.
+    pub(super) fn find_owned(&self, path: &ScopePath) -> u64 {
+        let allowances = path.0[1..].iter().filter_map(|scope| self.branches.get(scope)?.allowance);
+        allowances.map(|allowance| allowance.nominal).max().unwrap_or(0)
+    }
+
+    /// Returns the time until all budgets on `path` that are used up have been renewed, or `None` if none is.
+    pub(super) fn find_renewal(&self, path: &ScopePath, now: Now) -> Option<Millis> {
+        let branches = path.0.iter().filter_map(|scope| self.branches.get(scope));
+        let budgets = branches.filter(|it| is_used_up(it, now)).filter_map(|it| it.allowance?.budget);
+        budgets.map(|budget| budget.period.remaining(now.wall)).max()
+    }
+
+    pub(super) fn set(&mut self, path: &ScopePath, allowance: Option<Allowance>, now: Now) {
+        for scope in &path.0 {
+            self.branches.entry(scope.clone()).or_default();
         }
 
-        if let Some(branch) = self.branches.get_mut(scope) {
+        if let Some(branch) = self.branches.get_mut(path.last()) {
             let before = branch.allowance.and_then(|allowance| allowance.budget);
             let after = allowance.and_then(|allowance| allowance.budget);
             if before.map(|budget| budget.period) != after.map(|budget| budget.period) {
@@ -195,13 +213,15 @@ impl QuotaTree {
         }
     }
 
-    /// Charges `vcpu` vCPUs in `stage` to every account from `scope` up to the region. `granted` means that the usage
+    /// Charges `vcpu` vCPUs in `stage` to every account of `path`. `granted` means that the usage
     /// is new.
-    pub(super) fn charge(&mut self, scope: &Scope, stage: Stage, vcpu: u64, granted: bool, now: Now) {
-        let path = scope.path();
+    pub(super) fn charge(&mut self, path: &ScopePath, stage: Stage, vcpu: u64, granted: bool, now: Now) {
         let mut passed = signed(vcpu);
-        for scope in path.iter().rev() {
-            let branch = self.branches.entry(scope.clone()).or_default();
+        for scope in path.0.iter().rev() {
+            let branch = match self.branches.get_mut(scope) {
+                Some(branch) => branch,
+                None => self.branches.entry(scope.clone()).or_default(),
+            };
             *branch.usage.stage_mut(stage) += vcpu;
 
             // The account's unused local quota absorbs a part of the charge, and only the rest reaches its parent.
@@ -216,10 +236,9 @@ impl QuotaTree {
     }
 
     /// Reverses a `charge` with the same arguments.
-    pub(super) fn refund(&mut self, scope: &Scope, stage: Stage, vcpu: u64, now: Now) {
-        let path = scope.path();
+    pub(super) fn refund(&mut self, path: &ScopePath, stage: Stage, vcpu: u64, now: Now) {
         let mut passed = signed(vcpu);
-        for scope in path.iter().rev() {
+        for scope in path.0.iter().rev() {
             let Some(branch) = self.branches.get_mut(scope) else { continue };
             let usage = branch.usage.stage_mut(stage);
             debug_assert!(*usage >= vcpu, "only charged vCPU can be refunded");
@@ -234,23 +253,21 @@ impl QuotaTree {
         }
     }
 
-    /// Returns the number of further vCPUs that the account `scope` may have. The result is negative if the usage
+    /// Returns the number of further vCPUs that the account at the end of `path` may have. The result is negative if the usage
     /// exceeds the quota.
     ///
     /// All amounts are vCPUs. An account's `subtree` is its quota, `local` is the part of it that it never lends, and `charged`
     /// is the usage that counts against it.
-    pub(super) fn available(&self, scope: &Scope, now: Now) -> i64 {
+    pub(super) fn available(&self, path: &ScopePath, now: Now) -> i64 {
         // Walk down from the region. At each level, `available` is what the parent can still provide.
         let mut available = 0;
-        for scope in scope.path() {
-            let Some(branch) = self.branches.get(&scope) else {
-                continue;
-            };
+        for scope in &path.0 {
+            let Some(branch) = self.branches.get(scope) else { continue };
             // An account whose budget is used up blocks everything below it.
             if is_used_up(branch, now) {
                 return 0;
             }
-            if scope == Scope::Region {
+            if *scope == Scope::Region {
                 available = branch.subtree - branch.charged;
                 continue;
             }
@@ -281,12 +298,12 @@ impl QuotaTree {
             || self.branches.iter().any(|(scope, branch)| branch.is_exceeded(scope))
     }
 
-    /// Returns the number of levels, from `scope` up to an exceeded account, that stay within their own quota.
-    /// Borrowers thus rank lowest, and shed nodes first. Returns `None` if `scope` contributes to no excess.
-    pub(super) fn excess_rank(&self, scope: &Scope) -> Option<u8> {
+    /// Returns the number of levels, from the end of `path` up to an exceeded account, that stay within their own quota.
+    /// Borrowers thus rank lowest, and shed nodes first. Returns `None` if the account contributes to no excess.
+    pub(super) fn excess_rank(&self, path: &ScopePath) -> Option<u8> {
         let mut rank = 0;
         let mut is_passed_on = true;
-        for scope in scope.path().iter().rev() {
+        for scope in path.0.iter().rev() {
             let Some(branch) = self.branches.get(scope) else { continue };
             if is_passed_on && branch.is_exceeded(scope) {
                 return Some(rank);
@@ -305,17 +322,17 @@ impl QuotaTree {
         Some(signed(max) - signed(root.usage.total()))
     }
 
-    /// Returns every account that blocks a grant of `vcpu` vCPUs to `scope`, with the reason, from the region down.
+    /// Returns every account that blocks a grant of `vcpu` vCPUs along `path`, with the reason, from the region down.
     ///
     /// An account's `subtree` is its quota in vCPUs, `local` is the part of it that it never lends, and `charged` is the usage
     /// that counts against it.
-    pub(super) fn obstacles(&self, scope: &Scope, vcpu: u64, now: Now) -> Vec<(Scope, GrantObstacle)> {
+    pub(super) fn obstacles(&self, path: &ScopePath, vcpu: u64, now: Now) -> Vec<(Scope, GrantObstacle)> {
         let empty = Branch::default();
         let mut obstacles = Vec::new();
 
         // Walk up to the region. `wanted` is the part of the grant that reaches each level.
         let mut wanted = signed(vcpu);
-        for scope in scope.path().iter().rev() {
+        for scope in path.0.iter().rev() {
             let branch = self.branches.get(scope).unwrap_or(&empty);
             if is_used_up(branch, now) {
                 obstacles.push((scope.clone(), GrantObstacle::Budget));
@@ -350,11 +367,11 @@ impl QuotaTree {
         obstacles
     }
 
-    /// Returns the fair-share position of `scope` after a grant of `vcpu` vCPUs, for its workspace among all workspaces, and
+    /// Returns the fair-share position of the account of `path` after a grant of `vcpu` vCPUs, for its workspace among all workspaces, and
     /// for its team within the workspace. Each says whether the account would borrow, and how much relative to its weight.
     ///
     /// Recent borrowing counts too, averaged up to the time `history_at`. If that is `None`, only current usage counts.
-    pub(super) fn compute_standing(&self, scope: &Scope, vcpu: u64, history_at: Option<Now>) -> Standing {
+    pub(super) fn compute_standing(&self, path: &ScopePath, vcpu: u64, history_at: Option<Now>) -> Standing {
         let empty = Branch::default();
         let find_branch = |scope: &Scope| self.branches.get(scope).unwrap_or(&empty);
         let root = find_branch(&Scope::Region);
@@ -371,9 +388,9 @@ impl QuotaTree {
             (borrowed > 0, Ratio { over, under: parent.subtree.max(1) as u128 * u128::from(weight) })
         };
 
-        if let (Scope::Team(..), Some(workspace)) = (scope, scope.parent()) {
-            let team = find_branch(scope);
-            let workspace = find_branch(&workspace);
+        if let [_, workspace, team] = path.0.as_slice() {
+            let team = find_branch(team);
+            let workspace = find_branch(workspace);
             let own = rank(team, signed(vcpu), workspace);
 
             // The team first uses its `local` quota, which it never lends. Only the vCPUs beyond that are charged to its
@@ -382,6 +399,7 @@ impl QuotaTree {
             return Standing { workspace: rank(workspace, passed_up, root), own };
         }
 
+        let scope = path.last();
         let branch = find_branch(scope);
         let workspace = rank(branch, signed(vcpu), root);
 
