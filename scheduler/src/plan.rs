@@ -24,7 +24,7 @@ mod scenario;
 mod stopping;
 mod trial;
 
-use crate::command::Place;
+use crate::command::{Place, PlanCommand};
 use crate::ids::{NodeId, PoolId, RunId};
 use crate::index::{Index, Queue, TakenCapacity};
 use assertions::must_exist;
@@ -53,6 +53,7 @@ pub(crate) use quota::reclaim::count_protected_borrowers;
 pub(crate) use scaling::node_count::{elements_on, elements_per_node};
 use scaling::node_request::NodeRequest;
 use scaling::pool_growth::Growth;
+pub(crate) use scaling::quota_claims::QuotaClaims;
 use scaling::scale::ScaledPool;
 pub(crate) use scenario::PoolScenario;
 use std::collections::BTreeSet;
@@ -96,7 +97,9 @@ pub(crate) fn plan_ahead(
     }
 
     // The requests still count a run that leaves now, so the next pass makes them again.
-    if input.drain == DrainMode::No && moves::rescue_late_runs(input, index, &pass.requests, &mut pass.plan) {
+    if input.drain == DrainMode::No
+        && moves::leave_before_rentals(input, index, &pass.requests, &mut pass.plan)
+    {
         pass.plan.unfinished.extend(dirty.iter());
         return (pass.plan, pass.taken);
     }
@@ -112,6 +115,7 @@ pub(crate) fn plan_ahead(
         scaling::serverless_pools::delete_unused(input, &mut plan);
         moves::decide(input, index, candidates, vm_quota, &mut plan);
     }
+    plan.drop_needless_pins();
     cluster::retention::retain(input, &mut plan);
     (plan, taken)
 }
@@ -173,7 +177,7 @@ impl<'a> PlanningPass<'a> {
         let unkept = growth.leave_kept_quota(index, id);
 
         // Elastic runs may be able to grow even if the queue is empty.
-        let limit = limits.of(input, index, growth, pool.workspace, &plan.over_quota);
+        let limit = limits.of(input, index, growth, (pool.workspace, id), &plan.over_quota);
         let elastic = &index.list_running_elastic(id);
         let switchable = index.list_switchable(id, input.now, moves::partitions::RUNS_PER_PASS);
         let (queues, nodes) = index.parts_mut();
@@ -216,6 +220,7 @@ impl<'a> PlanningPass<'a> {
             plan.mark_stops(id, first_command);
 
             unplaced.nodes_for_stops = effects.missing_nodes;
+            unplaced.run_for_stops = effects.lacking_run;
             for (run, places) in &effects.claims {
                 unplaced.kept.extend(places.iter().map(|place| place.node));
                 pay_claim(view, *run, places, growth, limit);
@@ -230,12 +235,13 @@ impl<'a> PlanningPass<'a> {
         }
 
         let scaled = ScaledPool { id, pool, nodes, queues, elastic, growth: open, unkept };
-        for request in scaling::scale::scale(input, scaled, &unplaced, plan) {
-            if let Some(gang) = request.gang {
-                pay_claim(view, gang, &[], growth, limit);
-            }
-            self.requests.push(request);
+        let requests = scaling::scale::scale(input, scaled, &unplaced, plan);
+        for gang in requests.iter().filter_map(|request| request.gang) {
+            pay_claim(view, gang, &[], growth, limit);
+            plan.proposed_claims.push(PlanCommand::ClaimStart { run: gang, pool: id, places: Vec::new() });
         }
+        growth.quota_claims.update(view, &requests, plan);
+        self.requests.extend(requests);
 
         // Backfill, preemption and the growth of other pools also depend on time, so plan again even if nothing happens.
         plan.waits |= !unplaced.is_empty() || unplaced.has_blocked;
@@ -272,5 +278,6 @@ fn prepare_pass(input: &PlanInput<'_>, index: &Index, plan: &mut Plan) {
     quota::over_quota::shed_overpriced(input, plan);
     scaling::serverless_pools::keep_warm(input, index, plan);
     placement::claims::release_unused(input, plan);
+    scaling::quota_claims::release_unused(input, plan);
     queue::deferred::begin_due_runs(input, plan);
 }

@@ -176,6 +176,8 @@ pub struct State {
     pub(crate) optional_gpus: PageMap<PoolId, apply::gpus::optional::OptionalGpuRuns>,
     #[serde(default)]
     pub(crate) offers: PageMap<crate::ids::OfferId, rentals::offers::Offer>,
+    #[serde(default)]
+    pub(crate) quota_claims: PageMap<RunId, claims::QuotaClaim>,
 }
 
 impl State {

@@ -291,6 +291,7 @@ impl<'a> CaseDriver<'a> {
             self.index.refresh(*update, &self.state);
         }
         if !self.runs.is_empty() || !self.booking_names.is_empty() {
+            self.note_releases(&changes);
             self.observe(&changes);
         }
         self.provide_nodes(&changes);

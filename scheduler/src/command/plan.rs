@@ -166,6 +166,19 @@ pub enum PlanCommand {
     },
     /// Stops a run that has just saved, and claims a place for it that costs less.
     Relocate(Box<Relocation>),
+    /// Stores the [claim on quota](crate::state::claims::QuotaClaim) of a run for which the same entry has requested nodes.
+    ClaimQuota {
+        run: RunId,
+        /// The pool in which the run must wait.
+        pool: PoolId,
+        /// The number of elements that should start on the new nodes.
+        elements: u32,
+        is_for_stops: bool,
+    },
+    /// Ends such a claim.
+    ReleaseQuota {
+        run: RunId,
+    },
 }
 
 /// The move of a running element, or of a whole gang, to cheaper VMs.

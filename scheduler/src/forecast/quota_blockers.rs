@@ -11,7 +11,7 @@ use crate::action::{Hint, UserAction};
 use crate::allowance::Allowance;
 use crate::duration::format_span;
 use crate::ids::{NodeId, RunId};
-use crate::plan::{PoolConstraints, elements_on};
+use crate::plan::{PoolConstraints, QuotaClaims, elements_on};
 use crate::run_quota::{QuotaHolder, QuotaUnit, RunQuotaKey};
 use crate::state::State;
 use crate::state::pools::Pool;
@@ -40,6 +40,9 @@ pub(super) fn copy_ledger(present: &IndexedFork, id: RunId) -> RunQuotas {
     let now = present.moment();
     let mut quota = state.copy_quota_for_plan(now);
     state.refund_claim(&mut quota, id, now);
+    if let Some(run) = state.run(id) {
+        QuotaClaims::of(state).withhold_from(run.pool, &mut quota, &present.fork.plan_input());
+    }
     quota
 }
 

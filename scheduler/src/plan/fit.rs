@@ -144,6 +144,14 @@ impl PoolScenario<'_> {
         self.admits(who.run, demand, &[holding])
     }
 
+    /// Returns whether quota may allow `demand` on nodes that do not exist yet, where a fraction shares no GPU with its accounts.
+    pub(super) fn has_quota_on_new_nodes(&self, who: &Eligibility, demand: &Demand) -> bool {
+        let holding =
+            self.view.input.state.find_holding(who.run, self.view.pool, demand.need, demand.members, None);
+        self.quota.is_empty()
+            || self.admits(who.run, demand, &[Holding { needs_empty_devices: true, ..holding }])
+    }
+
     /// Returns whether quota allows the run `who` to start in `places`.
     pub(super) fn has_quota_at(&self, who: &Eligibility, demand: &Demand, places: &[Place]) -> bool {
         if self.quota.is_empty() || self.is_exempt_from_quota(who) {

@@ -45,26 +45,29 @@ impl MoveCandidates {
     }
 }
 
-/// Moves the runs that have no slack before their deadline to dedicated pools, and returns whether any has moved. Such a run
-/// waits for no low-priority VM, so this comes before the `requests` are granted, which would rent one for it.
-pub(super) fn rescue_late_runs(
+/// Moves the runs that wait for no new VM, and returns whether any has moved: those without slack before their deadline, to
+/// dedicated pools, and guests that can start at home. This comes before the `requests` are granted, which would rent for them.
+pub(super) fn leave_before_rentals(
     input: &PlanInput<'_>,
     index: &Index,
     requests: &[NodeRequest],
     plan: &mut Plan,
 ) -> bool {
     let late = deadlines::list_late_runs(input, index, requests);
-    if late.is_empty() {
+    let mut guests = fallback::list_waiting_guests(input, index);
+    guests.retain(|(_, run)| requests.iter().any(|request| request.pool == run.pool));
+    if late.is_empty() && guests.is_empty() {
         return false;
     }
 
     let mut moves = RunMoves::new(input, index, input.state.quota().clone(), plan);
-    for (_, pool, _) in &late {
-        moves.leave_unsettled(*pool);
+    for pool in late.iter().map(|(_, pool, _)| *pool).chain(guests.iter().map(|(_, run)| run.pool)) {
+        moves.leave_unsettled(pool);
     }
     for (id, _, dedicated) in &late {
         moves.move_run(*id, dedicated, MoveTarget::AnyNodes, plan);
     }
+    fallback::bring_home(&mut moves, &guests, plan);
 
     plan.waits = true;
     if moves.has_moved() {

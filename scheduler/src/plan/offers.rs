@@ -73,7 +73,7 @@ pub(super) fn serve_queues(
         return;
     }
 
-    let limit = limits.of(input, index, &mut pass.growth, workspace, &pass.plan.over_quota);
+    let limit = limits.of(input, index, &mut pass.growth, (workspace, PoolId::NONE), &pass.plan.over_quota);
     let urgent = Vec::from_iter(index.runs_with_deadline(input.now).take(serving::URGENT_RUNS_PER_PASS));
     let (queues, nodes) = index.parts_mut();
     for (owner, queue) in order::split_by_owner(input, queues, workspace) {

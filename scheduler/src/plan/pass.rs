@@ -24,7 +24,12 @@ pub struct PlanInput<'a> {
     pub limits: &'a Limits,
 }
 
-impl PlanInput<'_> {
+impl<'a> PlanInput<'a> {
+    /// Returns the same input once `time` has passed.
+    pub(crate) fn after(&self, time: Millis) -> PlanInput<'a> {
+        PlanInput { now: self.now.after(time), wall: self.wall.after(time), ..*self }
+    }
+
     /// Returns the cluster time and wall time of the pass, for which quota is computed.
     pub(crate) fn moment(&self) -> Now {
         Now { time: self.now, wall: self.wall }
@@ -89,6 +94,8 @@ pub struct Plan {
     pub kept: Vec<ReservedNodes>,
     /// The runs whose quota is kept, and for which a later run was held back.
     pub(crate) promised: Vec<RunId>,
+    /// The claims that go with the requests for nodes which have not been granted yet. Trials of later pools respect them.
+    pub(crate) proposed_claims: Vec<PlanCommand>,
     /// The positions of the commands that stop runs for others, or rent nodes to go with such stops, each with its pool.
     pub(crate) stops: Vec<(PoolId, Range<usize>)>,
     /// The number of times that the pass examined a demand, or a branch of several. It is a measure of the pass's cost.
@@ -158,6 +165,19 @@ impl Plan {
         }
     }
 
+    /// Drops the pins of runs that have got a claim since. A claim keeps its run's turn, and the pin stays with the run that
+    /// is first again afterwards.
+    pub(super) fn drop_needless_pins(&mut self) {
+        let find_pinned =
+            |command: &PlanCommand| if let PlanCommand::Pin { run, .. } = command { *run } else { None };
+        if self.commands.iter().any(|command| find_pinned(command).is_some()) {
+            let decided = self.decided_runs();
+            let started = BTreeSet::from_iter(self.list_starts().map(|(run, _)| run));
+            let claimed = &decided - &started;
+            self.commands.retain(|command| find_pinned(command).is_none_or(|run| !claimed.contains(&run)));
+        }
+    }
+
     /// Records that the commands from position `first` on belong to a decision to stop runs of `pool`.
     pub(super) fn mark_stops(&mut self, pool: PoolId, first: usize) {
         if first < self.commands.len() {
@@ -182,6 +202,15 @@ impl Plan {
             1 => PlanCommand::RequestNode { pool },
             _ => PlanCommand::RequestNodes { pool, count: count as u32 },
         });
+    }
+
+    /// Lists the pools that request nodes in this pass.
+    pub(super) fn list_renting_pools(&self) -> BTreeSet<PoolId> {
+        let pools = self.commands.iter().filter_map(|command| match command {
+            PlanCommand::RequestNode { pool } | PlanCommand::RequestNodes { pool, .. } => Some(*pool),
+            _ => None,
+        });
+        pools.collect()
     }
 
     pub(super) fn look_again_at(&mut self, moment: Millis) {

@@ -91,6 +91,8 @@ pub(super) struct StopEffects {
     pub(super) claims: Vec<(RunId, Vec<Place>)>,
     /// The number of new nodes that a gang needs in addition to its victims' places. They are requested first.
     pub(super) missing_nodes: u64,
+    /// That gang.
+    pub(super) lacking_run: Option<RunId>,
 }
 
 /// What the challengers so far leave to the later ones.
@@ -159,14 +161,14 @@ impl StopStage<'_> {
     fn survey_supply(&self) -> Option<StopSupply<'_>> {
         let preempts = self.view.pool.settings.policy.preemption != Preemption::None;
         if preempts || self.has_holders() || self.has_owners() {
-            return Some(StopSupply::survey(self.view, self.elastic));
+            return Some(StopSupply::survey(self.view, self.elastic, self.open));
         }
 
         // Only shrinks, yields and moves remain. They can wait for the pass that follows a start.
         if self.has_started {
             return None;
         }
-        let supply = StopSupply::survey(self.view, self.elastic);
+        let supply = StopSupply::survey(self.view, self.elastic, self.open);
         supply.is_flexible().then_some(supply)
     }
 
@@ -209,7 +211,10 @@ impl StopStage<'_> {
                     };
                     match result {
                         TurnResult::Decided(decision) => return Some(decision),
-                        TurnResult::NeedsNodes(nodes) => effects.missing_nodes = nodes,
+                        TurnResult::NeedsNodes(nodes) => {
+                            effects.missing_nodes = nodes;
+                            effects.lacking_run = Some(id);
+                        }
                         TurnResult::NextRun => {}
                         TurnResult::NextGroup => break,
                     }

@@ -23,6 +23,7 @@ use crate::state::State;
 use crate::state::apply::{Changes, IndexUpdate};
 use crate::state::nodes::NodePhase;
 use crate::state::pools::Pool;
+use crate::time::Millis;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// The maximum number of passes in which a pool may come to rest. A start on a claim or in a booking ends a pass.
@@ -35,6 +36,8 @@ pub(super) struct PlacementTrial<'a> {
     input: &'a PlanInput<'a>,
     state: State,
     index: Index,
+    /// The time that has passed in the trial, while nodes were booting.
+    elapsed: Millis,
     over_quota: BTreeSet<NodeId>,
     /// The pools in which the real pass has left starts to the next one.
     unfinished: BTreeSet<PoolId>,
@@ -42,7 +45,8 @@ pub(super) struct PlacementTrial<'a> {
 
 /// What becomes of the nodes that a pool rents in a trial.
 pub(super) struct RentalOutcome {
-    pub(super) started: Vec<RunId>,
+    /// The run and the number of places of each start.
+    pub(super) started: Vec<(RunId, u32)>,
     /// The number of new nodes on which nothing starts, and into which no elastic run will grow.
     pub(super) unused: u64,
 }
@@ -69,12 +73,14 @@ impl<'a> PlacementTrial<'a> {
             input,
             state: input.state.fork(),
             index,
+            elapsed: Millis(0),
             over_quota: plan.over_quota.clone(),
             unfinished: plan.unfinished.clone(),
         };
 
         let included = plan.commands.iter().enumerate().filter(|(at, _)| is_included(*at));
-        let planned = included.map(|(_, command)| Command::Plan(command.clone()));
+        let planned = included.map(|(_, command)| command).chain(&plan.proposed_claims);
+        let planned = planned.cloned().map(Command::Plan);
         let requested =
             plan.requests.iter().map(|command| Command::Client { key: None, command: command.clone() });
         trial.apply_entry(planned.chain(requested).collect());
@@ -118,7 +124,8 @@ impl<'a> PlacementTrial<'a> {
     }
 
     fn apply_to_state(&mut self, commands: Vec<Command>) -> Changes {
-        let entry = Entry { now: self.input.now, wall: self.input.wall, commands };
+        let PlanInput { now, wall, .. } = self.input.after(self.elapsed);
+        let entry = Entry { now, wall, commands };
         self.state.apply(self.state.applied() + 1, &entry)
     }
 
@@ -138,8 +145,8 @@ impl<'a> PlacementTrial<'a> {
         }
     }
 
-    /// Lists the pools that are about to start runs which take quota or slots from those of other pools. Single runs have
-    /// no claim on them, so a decision is tried only after these pools have settled.
+    /// Lists the pools that are about to start runs which take quota or slots from those of other pools. Not all of
+    /// those runs have claims, so a decision is tried only after these pools have settled.
     pub(super) fn list_rival_pools(&self) -> Vec<PoolId> {
         let is_rival = |(id, pool): &(PoolId, &Pool)| {
             (has_coming_nodes(&self.index, *id) || self.unfinished.contains(id))
@@ -177,6 +184,9 @@ impl<'a> PlacementTrial<'a> {
     /// more starts than a few passes make.
     pub(super) fn try_rental(&mut self, pool: PoolId, count: u64) -> Option<RentalOutcome> {
         let idle_before = self.list_idle_nodes(pool);
+
+        // By the end of a boot, a run may no longer end before a reservation or a booking, and another may be overdue.
+        self.elapsed = self.elapsed.max(self.state.pool(pool)?.usual_boot_time());
         self.rent(pool, count)?;
         self.delete_released_nodes(pool);
         let started = self.settle(pool)?;
@@ -192,7 +202,7 @@ impl<'a> PlacementTrial<'a> {
 
     /// Returns the starts and stops of the next pass in `pool`. The trial stays as it was.
     pub(super) fn plan_stops(&mut self, pool: PoolId) -> Plan {
-        let input = PlanInput { state: &self.state, ..*self.input };
+        let input = PlanInput { state: &self.state, ..self.input.after(self.elapsed) };
         let mut pass = PlanningPass::new(&input, PassDepth::StartsAndStops);
         pass.plan.over_quota.clone_from(&self.over_quota);
         pass.plan_pool(pool, &mut self.index, &mut RunningLimits::default());
@@ -200,12 +210,13 @@ impl<'a> PlacementTrial<'a> {
         pass.plan
     }
 
-    /// Starts the runs of `pool` that fit, and returns them in order. Returns `None` if the pool does not come to rest.
-    pub(super) fn settle(&mut self, pool: PoolId) -> Option<Vec<RunId>> {
+    /// Starts the runs of `pool` that fit, and returns them in order, each with its number of places. Returns `None` if the
+    /// pool does not come to rest.
+    pub(super) fn settle(&mut self, pool: PoolId) -> Option<Vec<(RunId, u32)>> {
         let mut started = Vec::new();
         for _ in 0..MAX_PASSES {
             let plan = self.place(pool, &[], None, |_, _, plan| plan)?;
-            started.extend(plan.list_starts().map(|(run, _)| run));
+            started.extend(plan.list_starts().map(|(run, places)| (run, places.len() as u32)));
             if !plan.commands.is_empty() {
                 self.apply(plan.commands);
             }
@@ -280,12 +291,12 @@ impl<'a> PlacementTrial<'a> {
         latecomer: Option<RunId>,
         read: impl FnOnce(PoolInPass<'_>, &Unplaced<'_>, Plan) -> T,
     ) -> Option<T> {
-        let input = &PlanInput { state: &self.state, ..*self.input };
+        let input = &PlanInput { state: &self.state, ..self.input.after(self.elapsed) };
         let pool = input.state.pool(id).filter(|pool| !pool.deleting)?;
         let mut plan = Plan { over_quota: self.over_quota.clone(), ..Plan::default() };
         let mut growth = Growth::of(input);
         let mut limits = RunningLimits::default();
-        let limit = limits.of(input, &self.index, &mut growth, pool.workspace, &plan.over_quota);
+        let limit = limits.of(input, &self.index, &mut growth, (pool.workspace, id), &plan.over_quota);
 
         let empty_queue = Queue::default();
         let (queues, nodes) = self.index.parts_mut();

@@ -12,7 +12,7 @@ use crate::command::{Place, count_by_node};
 use crate::ids::{NodeId, PoolId, RunId};
 use crate::message::StopCause;
 use crate::time::Millis;
-use serde::Deserialize;
+use serde::{Deserialize, Serialize};
 
 /// A waiting run's claim on the nodes where it will start: for one element of an array, or for all members of a gang.
 #[derive(Clone, Debug, PartialEq, Eq, Deserialize)]
@@ -61,6 +61,20 @@ impl PreemptionClaim {
     pub(super) fn covers(&self, node: NodeId) -> bool {
         self.waits_for_nodes() || self.nodes.iter().any(|(claimed, _)| *claimed == node)
     }
+}
+
+/// The claim of a run for which its pool has rented single nodes. It keeps the run's quota and slots from other pools.
+/// Within the pool, the order of the queue decides who gets the new nodes.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct QuotaClaim {
+    pub pool: PoolId,
+    /// The time at which the nodes were requested.
+    pub since: Millis,
+    /// The number of the run's elements that should start on them.
+    pub elements: u32,
+    /// Whether other runs are stopped for the run once the nodes are ready. No trial foresees that start.
+    pub is_for_stops: bool,
 }
 
 impl State {
@@ -129,6 +143,21 @@ impl State {
     /// Returns all claims, in the order of their runs.
     pub fn claims(&self) -> impl Iterator<Item = (RunId, &PreemptionClaim)> {
         self.claims.iter()
+    }
+
+    /// Returns all claims on quota alone, in the order of their runs.
+    pub fn quota_claims(&self) -> impl Iterator<Item = (RunId, QuotaClaim)> {
+        self.quota_claims.iter().map(|(run, claim)| (run, *claim))
+    }
+
+    /// Returns whether the run `id` stays in its pool and partition, because a start is being prepared for it there.
+    pub(crate) fn is_promised_start(&self, id: RunId) -> bool {
+        self.claims.contains(&id) || self.quota_claims.get(&id).is_some_and(|claim| claim.is_for_stops)
+    }
+
+    /// Returns whether the run `id` still waits in `pool`.
+    pub(crate) fn waits_in(&self, id: RunId, pool: PoolId) -> bool {
+        self.run(id).is_some_and(|run| run.pool == pool && run.startable() > 0)
     }
 
     /// Returns the run that has the first reservation in `pool`, and which therefore keeps its turn when shares

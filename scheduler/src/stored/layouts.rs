@@ -52,6 +52,7 @@ layout!(State always {
     unconfined if !unconfined.is_empty(),
     optional_gpus if !optional_gpus.is_empty(),
     offers if !offers.is_empty(),
+    quota_claims if !quota_claims.is_empty(),
 });
 
 layout!(Pool always {

@@ -206,7 +206,7 @@ fn snapshots_of_older_and_newer_releases_can_be_decoded() {
     assert_eq!(image[2], before[2] + 10);
     // Append the omitted empty fields, and one field that this release does not know.
     let mut later = image.clone();
-    later[2] += 25;
+    later[2] += 26;
     later.extend([write(&state.is_standby), write(&state.configuration), write(&state.webhooks)].concat());
     later.extend([write(&state.skipped), write(&state.trees), write(&state.locality)].concat());
     later.extend([write(&state.drain), write(&state.stalls), write(&state.outcomes)].concat());
@@ -217,7 +217,7 @@ fn snapshots_of_older_and_newer_releases_can_be_decoded() {
             .concat(),
     );
     later.extend([write(&state.overruns), write(&state.removed_budgets), write(&state.unconfined)].concat());
-    later.extend([write(&state.optional_gpus), write(&state.offers)].concat());
+    later.extend([write(&state.optional_gpus), write(&state.offers), write(&state.quota_claims)].concat());
     later.extend([0x92, 1, 2]);
     assert_eq!(read::<State>(&later).unwrap(), state);
 }

@@ -17,8 +17,11 @@ pub(crate) fn has_unconfined_machine(state: &State, pool: PoolId) -> bool {
 
 /// Returns whether a pool has a booking with a window to come, an unconfined machine, a GPU that is out of service, a
 /// waiting run that requires certain GPUs or machines, a run that is stopping in order to move or to be resized, or an elastic
-/// run that may be waiting for more nodes than its minimum.
+/// run that may be waiting for more nodes than its minimum. Another pool's claim on quota restricts it too.
 pub(crate) fn is_restricted(state: &State, pool: PoolId, wall: WallMicros) -> bool {
+    if state.quota_claims().any(|(_, claim)| claim.pool != pool) {
+        return true;
+    }
     if !state.machines().has_pool(pool) {
         return list_elastic(state, pool).any(|run| may_gather(state, run) || is_resizing(state, run));
     }

@@ -316,7 +316,8 @@ impl<'a> NaiveMeter<'a> {
 
     fn sum_outage(&self) -> u64 {
         let state = self.state;
-        let amounts = state.nodes().filter(|(_, node)| node.is_up()).filter_map(|(id, node)| {
+        let nodes = state.nodes().filter(|(_, node)| node.is_up() && !node.gives_way());
+        let amounts = nodes.filter_map(|(id, node)| {
             let pool = state.pool(node.pool).filter(|pool| self.covers(&pool.settings))?;
             let idle = (0..count_gpus(state, id)).filter(|gpu| node.gpus.free()[*gpu] == 1000);
             let gpus: Devices =

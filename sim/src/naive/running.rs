@@ -10,7 +10,8 @@ use super::shares::NaiveLane;
 use std::cmp::Reverse;
 use std::collections::BTreeSet;
 use tidegate_scheduler::State;
-use tidegate_scheduler::ids::{RunId, WorkspaceId};
+use tidegate_scheduler::ids::{PoolId, RunId, WorkspaceId};
+use tidegate_scheduler::state::nodes::{Node, NodePhase};
 use tidegate_scheduler::state::quota::Now;
 use tidegate_scheduler::state::runs::Run;
 
@@ -19,7 +20,8 @@ use tidegate_scheduler::state::runs::Run;
 pub(crate) struct NaiveRunningLimit {
     pub(crate) all: u32,
     kept: Option<GangReservation>,
-    /// False if claims hold slots, or if the gang for which elements are held back may be one in a restricted pool.
+    /// False if claims hold slots, or if the gang for which elements are held back may be one in a pool that is restricted or
+    /// is losing nodes.
     pub(crate) is_exact: bool,
 }
 
@@ -64,11 +66,10 @@ impl NaiveRunningLimit {
                     && has_or_gets_nodes(state, run, context)
                     && state.pool(run.pool).is_some_and(is_allowed)
             };
-            is_exact = !gangs
-                .iter()
-                .filter(is_overdue)
-                .any(|(_, run)| is_restricted(state, run.pool, context.wall))
-                && !state.claims().filter_map(|(id, _)| state.run(id)).any(|run| run.workspace == workspace);
+            let claimants = state.claims().map(|(id, _)| id).chain(state.quota_claims().map(|(id, _)| id));
+            is_exact = !gangs.iter().filter(is_overdue).any(|(_, run)| {
+                is_restricted(state, run.pool, context.wall) || is_losing_nodes(state, run.pool)
+            }) && !claimants.filter_map(|id| state.run(id)).any(|run| run.workspace == workspace);
             let first = gangs.iter().filter(is_first).filter(is_overdue).filter(possible);
             first.min_by_key(|(id, run)| (Reverse(find_band(state, run)), run.queued, *id)).copied()
         });
@@ -89,6 +90,11 @@ impl NaiveRunningLimit {
             _ => self.all,
         }
     }
+}
+
+fn is_losing_nodes(state: &State, pool: PoolId) -> bool {
+    let is_going = |node: &Node| matches!(node.phase, NodePhase::Draining { .. } | NodePhase::Leaving);
+    state.nodes().any(|(_, node)| node.pool == pool && is_going(node))
 }
 
 fn find_band(state: &State, run: &Run) -> u8 {

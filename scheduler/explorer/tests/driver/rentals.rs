@@ -83,6 +83,13 @@ impl CaseDriver<'_> {
         self.stock_out.map(|stock_out| stock_out.until + RECOVERY_TIME)
     }
 
+    /// Tells the specification about the VMs that an entry releases, on which its other decisions no longer count.
+    pub(super) fn note_releases(&mut self, changes: &Changes) {
+        for id in &changes.release {
+            self.cluster.unready = self.cluster.unready | GpuSet::all_of(self.find_node(*id));
+        }
+    }
+
     /// Creates and deletes the VMs that an entry has asked for.
     pub(super) fn provide_nodes(&mut self, changes: &Changes) {
         let now = self.cluster.now;
@@ -293,11 +300,13 @@ impl CaseDriver<'_> {
             }
 
             let settings = &self.state.pool(self.pool_ids[pool]).expect("a case deletes no pool").settings;
-            let is_overdue = now > since + settings.idle_time_before_scale_down.0.div_ceil(1000);
+            let release = since + settings.idle_time_before_scale_down.0.div_ceil(1000);
             let boot = EXPECTED_BOOT_TIME.max(self.cluster.pools[pool].boot_time);
-            if owes_start {
+
+            // A VM that is ready sooner than expected may wait for a start that comes before its release.
+            if owes_start && !self.cluster.may_start_within(pool, release.saturating_sub(now)) {
                 self.record(PropertyBreach::new(BreachKind::WastedRental, now));
-            } else if is_overdue && !self.cluster.may_start_within(pool, boot) {
+            } else if now > release && !self.cluster.may_start_within(pool, boot) {
                 self.record(PropertyBreach::new(BreachKind::IdleRental, now));
             }
         }

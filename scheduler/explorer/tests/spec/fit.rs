@@ -62,7 +62,10 @@ impl TinyCluster {
     /// Returns how many more members of `run` the workspace may run. Slots may be kept for a gang that has waited long.
     pub(super) fn count_free_slots(&self, run: usize, reading: RuleReading) -> i64 {
         let Some(max) = self.max_running else { return u32::MAX.into() };
-        let running = self.units.iter().map(|unit| unit.gpus().count() / self.job(unit.run).gpus_per_member);
+
+        // A child on a loan may have the slot of its waiting parent.
+        let own = self.units.iter().filter(|unit| unit.taken.is_none() || reading == RuleReading::Must);
+        let running = own.map(|unit| unit.gpus().count() / self.job(unit.run).gpus_per_member);
 
         let is_overdue =
             |other: &usize| *other != run && self.runs[*other].queued + RESERVATION_WAIT <= self.now;

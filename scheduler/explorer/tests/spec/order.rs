@@ -4,7 +4,7 @@
 
 use super::cluster::{RunningUnit, TinyBackfill, TinyCluster, TinyOrder};
 use super::gpu_set::GpuSet;
-use super::{RESERVATION_WAIT, RuleReading, Seconds};
+use super::{EXPECTED_BOOT_TIME, RESERVATION_WAIT, RuleReading, Seconds};
 
 /// The effect of a start on the runs that may be ahead of it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -127,6 +127,11 @@ impl TinyCluster {
         effects.max().unwrap_or(StartEffect::Harmless)
     }
 
+    /// Returns how long the scheduler may expect a start of `run` on `gpus` to wait for VMs that it has yet to rent.
+    pub(super) fn find_boot_delay(&self, run: usize, gpus: GpuSet) -> Seconds {
+        if gpus.overlaps(self.unrented) { EXPECTED_BOOT_TIME.max(self.pool_of(run).boot_time) } else { 0 }
+    }
+
     fn is_owed_start(&self, run: usize) -> bool {
         self.runs[run].promise.is_some() || self.runs[run].claim.is_some()
     }
@@ -158,7 +163,8 @@ impl TinyCluster {
         if self.pool_of(run).backfill == TinyBackfill::None {
             return StartEffect::Delays;
         }
-        let end = self.job(run).time.map_or(Seconds::MAX, |time| self.now + RuleReading::Must.round(time));
+        let begin = self.now + self.find_boot_delay(run, gpus);
+        let end = self.job(run).time.map_or(Seconds::MAX, |time| begin + RuleReading::Must.round(time));
         let rate = |reading| match self.forecast(rival, reading) {
             Some((start, _)) if after.forecast(rival, reading).is_none_or(|(later, _)| later > start) => {
                 StartEffect::Delays

@@ -99,7 +99,8 @@ impl TinyCluster {
             for outcome in self.list_outcomes(ways, run, size, RuleReading::Must) {
                 let effect = self.rate_start(run, outcome.gpus, &outcome.cluster);
                 let is_plain = outcome.is_in_place && ways.iter().all(|way| way.kind != NoticeKind::Move);
-                if effect == StartEffect::Harmless && is_plain {
+                if effect == StartEffect::Harmless && is_plain && self.outlasts_boot(run, ways, outcome.gpus)
+                {
                     return StartChance::Certain(self.report_chance(run, ways, outcome.gpus));
                 } else if effect != StartEffect::Delays {
                     chance = StartChance::Hidden;
@@ -107,6 +108,14 @@ impl TinyCluster {
             }
         }
         chance
+    }
+
+    /// Returns whether `run` can still start by `ways` once the VMs that it needs for `gpus` are ready. By then a budget may
+    /// have run out, a booking may be too near, or a gang may keep the slots.
+    fn outlasts_boot(&self, run: usize, ways: &[GivingWay<'_>], gpus: GpuSet) -> bool {
+        let mut later = self.clone();
+        later.spend_until(self.now + self.find_boot_delay(run, gpus));
+        !later.list_outcomes(ways, run, self.job(run).min_size, RuleReading::Must).is_empty()
     }
 
     fn report_chance(&self, run: usize, ways: &[GivingWay<'_>], gpus: GpuSet) -> PropertyBreach {
@@ -142,11 +151,17 @@ impl TinyCluster {
             .with_if(self.list_waiting().any(waits_for_booking), "rival-waits-for-booking")
     }
 
-    /// A run that can start at once in another of its pools has to move there, unless that pool has a queue of its own.
+    /// A run that can start at once in another of its pools has to move there, unless that pool has a queue of its own, or
+    /// the start would take the quota for which a run ahead of it waits.
     fn check_fallback(&self, run: usize, pool: usize) -> Option<PropertyBreach> {
         let has_queue = self.list_waiting().any(|other| self.runs[other].pool == pool);
         let moved = self.with_move(run, pool);
-        (!has_queue && moved.fits(run, RuleReading::Must))
+        let is_harmless = |gpus: GpuSet| {
+            self.rate_start(run, gpus, &moved.with_start(run, gpus)) != StartEffect::Delays
+                || self.without_quota().rate_start(run, gpus, &moved.with_start(run, gpus).without_quota())
+                    == StartEffect::Delays
+        };
+        (!has_queue && moved.list_placements(run, self.job(run).min_size, RuleReading::Must).any(is_harmless))
             .then(|| moved.report(BreachKind::CouldStart, run).with(["in-fallback"]))
     }
 

@@ -58,7 +58,7 @@ pub(crate) fn choose_loan(
     let mut growth = Growth::of(input);
     let mut limits = RunningLimits::default();
     let mut taken = Vec::new();
-    let limit = limits.of(input, index, &mut growth, pool.workspace, &BTreeSet::new());
+    let limit = limits.of(input, index, &mut growth, (pool.workspace, id), &BTreeSet::new());
     let (queues, nodes) = index.parts_mut();
     let queued = QueuedPool {
         id,

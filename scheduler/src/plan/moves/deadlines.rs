@@ -14,6 +14,7 @@ use crate::plan::assertions::must_exist;
 use crate::plan::pass::{Plan, PlanInput};
 use crate::plan::scaling::node_count::elements_per_node;
 use crate::plan::scaling::node_request::NodeRequest;
+use crate::plan::scaling::pool_growth::count_lost_nodes;
 use crate::resources::Tier;
 use crate::state::deadline::Deadline;
 use crate::state::pools::Pool;
@@ -55,6 +56,8 @@ pub(super) fn keep_deadlines(moves: &mut RunMoves<'_>, plan: &mut Plan) {
         match pool.settings.tier {
             // The serverless queue chooses the tier of its waiting runs.
             _ if run.startable() > 0 && input.state.has_offer_of(id, Tier::Dedicated) => {}
+            // An unfinished pass may not have tried to place the run.
+            _ if run.startable() > 0 && plan.unfinished.contains(&run.pool) => {}
             Tier::LowPriority if run.startable() > 0 => {
                 wait_or_move(moves, DeadlineRun { id, run, pool, others }, plan);
             }
@@ -186,17 +189,17 @@ fn wait_or_move(
     }
 
     plan.waits = true;
-    if !is_coming(moves, run, pool) {
+    if !is_coming(moves, (id, run), pool, 0) {
         moves.move_run(id, others, MoveTarget::AnyNodes, plan);
     }
 }
 
-/// Returns `true` if `pool` has already requested enough nodes for `run`, or can request them.
-fn is_coming(moves: &mut RunMoves<'_>, run: &Run, pool: &Pool) -> bool {
+/// Returns `true` if `run` has a claim, or `pool` has requested enough nodes for it or can do so. `lost` further ones come soon.
+fn is_coming(moves: &mut RunMoves<'_>, (id, run): (RunId, &Run), pool: &Pool, lost: u64) -> bool {
     let demand = run.demand();
     let needed = u64::from(demand.members.div_ceil(elements_per_node(pool.capacity(), &demand.need)));
     let coming = moves.index.pool_nodes(run.pool).map_or(0, |nodes| nodes.coming().len() as u64);
-    coming + moves.growth.nodes(run.pool, pool) >= needed
+    moves.input.state.is_promised_start(id) || coming + lost + moves.growth.nodes(run.pool, pool) >= needed
 }
 
 /// Moves a run that waits for a dedicated VM to any other pool that has a VM for it, unless its own pool is getting
@@ -208,13 +211,19 @@ fn move_anywhere(
 ) {
     let input = moves.input;
     let Some(cheaper) = run.terms.as_ref().and_then(|settings| settings.cheaper) else { return };
-    if is_coming(moves, run, pool) {
+    let lost = count_lost_nodes(input, (run.pool, pool), moves.index.nodes());
+    if is_coming(moves, (id, run), pool, lost) {
         return;
     }
     plan.waits = true;
-    let cheaper = input.state.pool(cheaper).map(|pool| (cheaper, pool));
-    let others = others.iter().copied().filter(|(other, _)| *other != run.pool);
-    let anywhere: Vec<(PoolId, &Pool)> = others.chain(cheaper).collect();
+
+    // A late run would leave the low-priority pool at once, so the pools that it would then take come first.
+    let mut anywhere = others.to_vec();
+    if let Some(from) = input.state.pool(cheaper) {
+        anywhere = keep_permitted_pools(input.state, id, &find_dedicated_pools(input.state, from));
+        anywhere.push((cheaper, from));
+    }
+    anywhere.retain(|(other, _)| *other != run.pool);
     moves.move_run(id, &anywhere, MoveTarget::AnyNodes, plan);
 }
 

@@ -12,10 +12,9 @@ use crate::plan::placement::eligibility::Eligibility;
 use crate::plan::placement::timeline::{PoolInPass, PoolTimeline};
 use crate::plan::placement::unplaced::Unplaced;
 use crate::plan::queue::queue_walk::QueueWalk;
-use crate::plan::scaling::pool_growth::{Growth, is_served_by_new_nodes};
+use crate::plan::scaling::pool_growth::{Growth, count_lost_nodes, is_served_by_new_nodes};
 use crate::plan::scenario::PoolScenario;
 use crate::resources::Tier;
-use crate::state::nodes::{Draining, Node, NodePhase};
 use crate::state::pools::Pool;
 use crate::state::runs::Run;
 use crate::time::Millis;
@@ -29,8 +28,6 @@ const GUESTS_PER_PASS: usize = 128;
 /// The time for which a guest that has not started since its move stays in its pool. A provider that keeps failing would
 /// otherwise send it back and forth.
 const SETTLE_TIME: Millis = Millis::seconds(30);
-/// The time for which runs wait until the cloud has deleted a VM, so that their pool can replace it.
-const REPLACEMENT_TIME: Millis = Millis::seconds(300);
 
 /// A pool that has runs which may have to leave it.
 pub(super) struct Overflow {
@@ -104,22 +101,35 @@ pub(super) fn fall_back(moves: &mut RunMoves<'_>, Overflow { pool: id, leaving }
 ///
 /// Every pass does this, since the capacity that guests wait for appears in pools other than the one that they are in.
 pub(super) fn move_guests(moves: &mut RunMoves<'_>, plan: &mut Plan) {
-    let PlanInput { state, now, .. } = *moves.input;
+    let guests = list_waiting_guests(moves.input, moves.index);
+    plan.waits |= !guests.is_empty();
+    let mut mover = Mover::new(moves, plan);
+    for (id, run) in guests {
+        mover.move_guest(id, run);
+    }
+}
+
+/// Moves the `guests` that can start in their home pool at once.
+pub(super) fn bring_home(moves: &mut RunMoves<'_>, guests: &[(RunId, &Run)], plan: &mut Plan) {
+    let mut mover = Mover::new(moves, plan);
+    for &(id, run) in guests {
+        if mover.may_leave(id, run) {
+            mover.move_home(id, run);
+        }
+    }
+}
+
+/// Lists the waiting guests that this pass checks, in queue order.
+pub(super) fn list_waiting_guests<'a>(input: &PlanInput<'a>, index: &Index) -> Vec<(RunId, &'a Run)> {
+    let PlanInput { state, now, .. } = *input;
     let find = |id| {
         let run = state.run(id)?;
         let host = state.pool(run.pool)?;
         Some((Rank::of(id, run, &host.settings), run))
     };
-    let mut guests: Vec<_> = moves.index.waiting_guests(now).take(GUESTS_PER_PASS).filter_map(find).collect();
-    if guests.is_empty() {
-        return;
-    }
+    let mut guests = Vec::from_iter(index.waiting_guests(now).take(GUESTS_PER_PASS).filter_map(find));
     guests.sort_unstable_by_key(|(rank, _)| *rank);
-    plan.waits = true;
-    let mut mover = Mover::new(moves, plan);
-    for (rank, run) in guests {
-        mover.move_guest(rank.run(), run);
-    }
+    guests.into_iter().map(|(rank, run)| (rank.run(), run)).collect()
 }
 
 /// Returns `true` if `run` has started since its last move, has waited for [`SETTLE_TIME`] since then, or has never
@@ -144,16 +154,7 @@ fn gets_nodes(
 /// Counts the low-priority VMs that `pool` can request as soon as those that it has just lost are gone. An evicted run
 /// waits for that, because a fallback may cost several times as much.
 fn count_replacements(input: &PlanInput<'_>, (id, pool): (PoolId, &Pool), nodes: &Nodes) -> u64 {
-    let state = input.state;
-    if pool.settings.tier == Tier::Dedicated || state.has_failed(pool) || !state.may_choose_pool(id) {
-        return 0;
-    }
-    let is_replaced = |node: &Node| {
-        let is_going =
-            matches!(node.phase, NodePhase::Draining { why: Draining::Evicted } | NodePhase::Leaving);
-        node.pool == id && is_going && input.now.since(node.since) < REPLACEMENT_TIME
-    };
-    nodes.leaving_nodes().filter(|node| state.node(*node).is_some_and(is_replaced)).count() as u64
+    if pool.settings.tier == Tier::Dedicated { 0 } else { count_lost_nodes(input, (id, pool), nodes) }
 }
 
 /// Returns `true` if new nodes of its present pool will let the run `id` start, which therefore does not move.
@@ -191,7 +192,7 @@ impl<'a, 'm> Mover<'a, 'm> {
 
     /// Returns whether the run `id` has just started or moved, or stays because it has a claim.
     fn is_decided(&self, id: RunId) -> bool {
-        self.moves.decided.contains(&id) || self.input.state.claim(id).is_some()
+        self.moves.decided.contains(&id) || self.input.state.is_promised_start(id)
     }
 
     fn waits_for_nodes(&mut self, id: RunId) -> bool {
@@ -287,27 +288,34 @@ impl<'a, 'm> Mover<'a, 'm> {
         }
     }
 
-    fn move_guest(&mut self, id: RunId, run: &Run) {
-        let input = self.input;
-        let state = input.state;
+    /// Returns whether the guest `id` may move in this pass.
+    fn may_leave(&mut self, id: RunId, run: &Run) -> bool {
         self.plan.steps += 1;
+        let workspace = self.input.state.workspace_of(run.workspace);
+        let is_limited = workspace.is_some_and(|workspace| workspace.room() < run.members());
 
-        let is_limited =
-            state.workspace_of(run.workspace).is_some_and(|workspace| workspace.room() < run.members());
         // An unfinished pass may not have tried to place the run.
         let is_untried = self.plan.unfinished.contains(&run.pool);
-        if is_limited || is_untried || self.is_decided(id) || !is_settled(input, id, run) {
+        !is_limited && !is_untried && !self.is_decided(id) && is_settled(self.input, id, run)
+    }
+
+    fn move_guest(&mut self, id: RunId, run: &Run) {
+        if !self.may_leave(id, run) {
             return;
         }
 
-        let mut to = self.find_due_pools(id, run);
-        let mut target = MoveTarget::AnyNodes;
+        // If a node is already on its way, the run moves only if it can start at home at once.
         if self.waits_for_nodes(id) {
-            // A node is already on its way, so move the run only if it can start in its home pool at once.
-            to.retain(|(to, _)| Some(*to) == state.home_pool(id));
-            target = MoveTarget::ReadyNodes;
+            return self.move_home(id, run);
         }
-        self.moves.move_run(id, &to, target, self.plan);
+        let to = self.find_due_pools(id, run);
+        self.moves.move_run(id, &to, MoveTarget::AnyNodes, self.plan);
+    }
+
+    fn move_home(&mut self, id: RunId, run: &Run) {
+        let mut to = self.find_due_pools(id, run);
+        to.retain(|(to, _)| Some(*to) == self.input.state.home_pool(id));
+        self.moves.move_run(id, &to, MoveTarget::ReadyNodes, self.plan);
     }
 
     fn find_due_pools(&mut self, id: RunId, run: &Run) -> Vec<(PoolId, &'a Pool)> {

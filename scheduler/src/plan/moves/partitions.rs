@@ -5,6 +5,7 @@ use crate::command::PlanCommand;
 use crate::ids::{PoolId, RunId};
 use crate::plan::assertions::must_exist;
 use crate::plan::pass::Plan;
+use crate::plan::trial::PlacementTrial;
 use crate::state::State;
 use std::collections::BTreeSet;
 
@@ -33,7 +34,7 @@ pub(super) fn switch_partitions(
     let mut may_stop = plan.stops.iter().all(|(other, _)| *other != pool);
     let mut stuck = Vec::new();
     for &id in runs {
-        if moves.decided.contains(&id) || state.claim(id).is_some() {
+        if moves.decided.contains(&id) || state.is_promised_start(id) {
             continue;
         }
         let Some(run) = must_exist(state.run(id)) else { continue };
@@ -94,11 +95,21 @@ fn choose_partition<'p>(
         }
         match read_start(moves, id, pool, tried) {
             Some(start @ PartitionStart::OnFreeResources(_)) => return Some((partition, start)),
-            Some(start) if by_stops.is_none() => by_stops = Some((partition, start)),
+            Some(_) if by_stops.is_none() => {
+                by_stops = confirm_stops(moves, id, partition, plan).map(|start| (partition, start));
+            }
             _ => {}
         }
     }
     by_stops
+}
+
+/// Returns the stops that start the run `id` in `partition` now. Rights must not rest on the starts on booting nodes, which the
+/// pass's own trial has made.
+fn confirm_stops(moves: &RunMoves<'_>, id: RunId, partition: &str, plan: &Plan) -> Option<PartitionStart> {
+    let mut trial = PlacementTrial::new(moves.input, moves.index.clone(), plan, &|at| !plan.is_stop(at));
+    let start = read_start(moves, id, moves.input.state.run(id)?.pool, trial.try_partition(id, partition)?)?;
+    matches!(start, PartitionStart::ByStops(_)).then_some(start)
 }
 
 /// Returns how the pass `tried` starts the run `id`, if it does.

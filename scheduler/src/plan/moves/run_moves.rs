@@ -12,7 +12,7 @@ use crate::plan::placement::constraints::PoolConstraints;
 use crate::plan::quota::kept_quota::KeptQuota;
 use crate::plan::scaling::node_count::elements_per_node;
 use crate::plan::scaling::pool_growth::Growth;
-use crate::plan::scaling::scale::must_probe;
+use crate::plan::scaling::scale::{count_probe_nodes, must_probe};
 use crate::plan::trial::{PlacementTrial, has_coming_nodes};
 use crate::policy::Topology;
 use crate::resources::Tier;
@@ -207,7 +207,7 @@ impl<'a> RunMoves<'a> {
         for pool in rivals.into_iter().chain([pool]) {
             if self.settled.insert(pool) {
                 trial.boot_nodes(pool);
-                self.decided.extend(trial.settle(pool).into_iter().flatten());
+                self.decided.extend(trial.settle(pool).into_iter().flatten().map(|(run, _)| run));
             }
         }
         trial
@@ -281,13 +281,12 @@ impl<'a> RunMoves<'a> {
         if wanted == 0 || !must_probe(self.input.state, id, pool) {
             return wanted;
         }
-        u64::from(!self.has_coming_nodes(id, plan))
+        if self.has_coming_nodes(id, plan) { 0 } else { count_probe_nodes(self.input.state, id, wanted) }
     }
 
     /// Returns whether the pool `id` has requested nodes, in this pass or before, that are not ready yet.
     fn has_coming_nodes(&self, id: PoolId, plan: &Plan) -> bool {
-        let is_request = |command: &PlanCommand| matches!(command, PlanCommand::RequestNode { pool } | PlanCommand::RequestNodes { pool, .. } if *pool == id);
-        has_coming_nodes(self.index, id) || plan.commands.iter().any(is_request)
+        has_coming_nodes(self.index, id) || plan.list_renting_pools().contains(&id)
     }
 
     /// Returns how the run `id` would start in the pool `to`, or what keeps it from moving there.

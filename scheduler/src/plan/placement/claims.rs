@@ -37,12 +37,14 @@ pub(crate) fn release_unused(input: &PlanInput<'_>, plan: &mut Plan) {
     plan.commands.extend(unused.map(|(run, _)| PlanCommand::ReleaseClaim { run }));
 }
 
-/// Lists the claims in `pool` in the order in which they are served: restarts first, then by band and age.
+/// Lists the claims in `pool` in the order in which they are served: restarts first, then by band and age. Those that
+/// wait for new nodes come last, and by age alone, since the nodes of each were counted after those of the earlier ones.
 pub(crate) fn list_claims(state: &State, pool: PoolId) -> Vec<LiveClaim<'_>> {
     let mut ranked = BTreeMap::new();
     for (id, claim) in state.claims().filter(|(_, claim)| claim.pool == pool) {
         if let Some(run) = find_waiting_run(state, id) {
-            let rank = (!claim.is_restart, Reverse(find_challenging_band(run)), claim.since, id);
+            let band = (!claim.waits_for_nodes()).then(|| find_challenging_band(run));
+            let rank = (!claim.is_restart, Reverse(band), claim.since, id);
             ranked.insert(rank, LiveClaim { id, run, stored: claim });
         }
     }

@@ -32,6 +32,7 @@ use crate::isolation::Isolation;
 use crate::job::NodeSpread;
 use crate::plan::bookings::PlannedBooking;
 use crate::plan::pass::{Plan, PlanInput};
+use crate::plan::scaling::pool_growth::count_lost_nodes;
 use crate::plan::scenario::PoolScenario;
 use crate::state::pools::Pool;
 use crate::time::Millis;
@@ -283,6 +284,13 @@ impl<'a, 'q> PoolPlacement<'a, 'q> {
     fn postpone(self, plan: &mut Plan) -> Unplaced<'q> {
         plan.unfinished.insert(self.id);
         Unplaced { constraints: self.unplaced.constraints, ..Unplaced::default() }
+    }
+
+    /// Returns the number of further nodes on which a reservation may count. A distant start releases its idle nodes, and would
+    /// lose its turn if their successors did not count until they are gone.
+    fn count_reservable_nodes(&self) -> u32 {
+        let lost = count_lost_nodes(self.input, (self.id, self.pool), self.nodes);
+        self.growth.saturating_add(lost as u32)
     }
 
     /// Returns the constraints on the runs that are being served. Within bookings, only personal ones have any.

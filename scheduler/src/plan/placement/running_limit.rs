@@ -3,22 +3,24 @@
 //! Part of that allowance is reserved for a gang that has waited for a long time, because smaller runs would otherwise
 //! keep taking it one element at a time.
 
+use super::constraints::PoolConstraints;
 use super::eligibility::Eligibility;
 use super::excluded_nodes::find_excluded_nodes;
 use super::gang;
 use super::timeline::{PoolInPass, PoolTimeline, is_ending};
 use crate::demand::Demand;
-use crate::ids::{NodeId, RunId, WorkspaceId};
+use crate::ids::{NodeId, PoolId, RunId, WorkspaceId};
 use crate::index::{DemandBounds, Index, PoolNodes};
 use crate::plan::assertions::must_exist;
 use crate::plan::bookings;
 use crate::plan::pass::PlanInput;
 use crate::plan::scaling::node_count::elements_per_node;
-use crate::plan::scaling::pool_growth::Growth;
+use crate::plan::scaling::pool_growth::{Growth, count_lost_nodes, is_served_by_new_nodes};
 use crate::plan::scenario::PoolScenario;
 use crate::policy::Topology;
 use crate::state::State;
 use crate::state::pools::Pool;
+use crate::state::run_quota::RunQuotas;
 use crate::state::runs::Band;
 use crate::time::Millis;
 use std::cmp::Reverse;
@@ -30,6 +32,8 @@ pub(crate) struct RunningLimit {
     all: u32,
     /// The number once the attempts that are ending have ended. It is negative if the limit has been lowered.
     after_stops: i64,
+    /// The part of both numbers that the claims of other pools keep from the pool that is being planned.
+    withheld: u32,
     gang: Option<WaitingGang>,
 }
 
@@ -68,27 +72,27 @@ impl RunningLimit {
             after_stops -=
                 state.find_live_claim(run).map_or(0, |(claim, run)| claim.count_members(run).into());
         }
-        Some(RunningLimit { all, after_stops, gang: None })
+        Some(RunningLimit { all, after_stops, withheld: 0, gang: None })
     }
 
     pub(crate) fn all(&self) -> u32 {
-        self.all
+        self.all.saturating_sub(self.withheld)
     }
 
     /// Returns the number of further elements that any run may start, which excludes those reserved for the gang.
     pub(crate) fn unreserved(&self) -> u32 {
-        self.all.saturating_sub(self.gang.map_or(0, |gang| gang.members))
+        self.all().saturating_sub(self.gang.map_or(0, |gang| gang.members))
     }
 
     /// Returns the number of further elements that `run` may start.
     pub(crate) fn of(&self, state: &State, run: RunId) -> u32 {
-        if self.gang.is_some_and(|gang| gang.binds(state, run)) { self.unreserved() } else { self.all }
+        if self.gang.is_some_and(|gang| gang.binds(state, run)) { self.unreserved() } else { self.all() }
     }
 
     /// Returns how many further elements must stop before `members` of `run` may start.
     pub(crate) fn count_missing(&self, state: &State, run: RunId, members: u32) -> u32 {
         let reserved = self.gang.filter(|gang| gang.binds(state, run)).map_or(0, |gang| gang.members);
-        let missing = i64::from(members) + i64::from(reserved) - self.after_stops;
+        let missing = i64::from(members) + i64::from(reserved) + i64::from(self.withheld) - self.after_stops;
         u32::try_from(missing.max(0)).unwrap_or(u32::MAX)
     }
 
@@ -109,17 +113,23 @@ pub(crate) struct RunningLimits(BTreeMap<WorkspaceId, RunningLimit>);
 
 impl RunningLimits {
     /// Returns the limit of `workspace`, which is computed when the pass first meets it. The `released` nodes do not count.
+    ///
+    /// It is the turn of `pool`, so both the limit and the ledger of `growth` leave out what other pools have claimed.
     pub(crate) fn of(
         &mut self,
         input: &PlanInput<'_>,
         index: &Index,
         growth: &mut Growth<'_>,
-        workspace: WorkspaceId,
+        (workspace, pool): (WorkspaceId, PoolId),
         released: &BTreeSet<NodeId>,
     ) -> &mut RunningLimit {
-        self.0.entry(workspace).or_insert_with(|| {
+        let limit = self.0.entry(workspace).or_insert_with(|| {
             let Some(mut limit) = RunningLimit::measure(input, workspace) else {
-                return RunningLimit { all: u32::MAX, after_stops: u32::MAX.into(), gang: None };
+                return RunningLimit {
+                    all: u32::MAX,
+                    after_stops: u32::MAX.into(),
+                    ..RunningLimit::default()
+                };
             };
 
             // A workspace that is at its limit has no spare slots to reserve.
@@ -130,7 +140,11 @@ impl RunningLimits {
                 limit.gang = find_gang_to_reserve(input, index, growth, workspace, max_running, released);
             }
             limit
-        })
+        });
+
+        growth.quota_claims.withhold_from(pool, &mut growth.quota, input);
+        limit.withheld = growth.quota_claims.count_withheld_slots(input.state, workspace);
+        limit
     }
 }
 
@@ -163,6 +177,9 @@ fn find_gang_to_reserve(
     let mut found: Option<WaitingGang> = None;
     for (id, pool) in state.pools().filter(|(_, pool)| pool.workspace == workspace) {
         let Some(queue) = index.queue(id) else { continue };
+
+        // The gang keeps its slots while a VM is being replaced, or other runs would rent for them in between.
+        let new_nodes = growth.nodes(id, pool) + count_lost_nodes(input, (id, pool), index.nodes());
         queue.search(|_, demands| {
             // Skip a branch whose runs are no gangs within the limit, have not waited long, or come after the best so far.
             let DemandBounds { min, first, queued, .. } = demands.bounds;
@@ -177,19 +194,17 @@ fn find_gang_to_reserve(
             // Ignore the topology when testing a whole branch: even if the free nodes are too far apart for its
             // smallest gang, a larger gang may fit on new nodes.
             let demand = if demands.is_item() { min } else { Demand { topology: Topology::Any, ..min } };
-            let fits =
-                fits_pool(input, pool, index.pool_nodes(id), &demand, growth.nodes(id, pool), released);
-            if !fits {
+            if !fits_pool(input, pool, index.pool_nodes(id), &demand, new_nodes, released) {
                 return false;
             }
 
-            // Only the limit may be in the gang's way, and not its retry delay, its quota, its requirements or a booking.
+            // Only the limit may be in the gang's way.
+            let view = PoolInPass { input, id, pool, nodes: index.nodes() };
             if demands.is_item()
                 && let Some(run) = must_exist(state.run(first.run()))
                 && run.gang_at() <= input.now
                 && state.claim(first.run()).is_none()
-                && state.allows_start_after(first.run(), None, &|_| false)
-                && !is_kept_out(PoolInPass { input, id, pool, nodes: index.nodes() }, first.run(), &min)
+                && can_start(view, first.run(), &min, &growth.quota, new_nodes)
             {
                 let gang = WaitingGang {
                     band: Reverse(run.queue_band(&pool.settings)),
@@ -205,18 +220,17 @@ fn find_gang_to_reserve(
     found
 }
 
-/// Returns whether the gang `run` is kept from the free capacity of a pool of machines by its own requirements or by a
-/// booking.
-fn is_kept_out(view: PoolInPass<'_>, run: RunId, demand: &Demand) -> bool {
-    if !view.input.state.machines().has_pool(view.id) {
-        return false;
-    }
-    let Some(nodes) = view.nodes.pool(view.id) else { return false };
-    let timeline = PoolTimeline::new(bookings::list_planned(view.input, view.id));
-    let hosts = Vec::from_iter(nodes.hosts(&demand.need).into_iter().map(|(node, _)| node));
-    PoolScenario::new(view, &timeline, view.input.silent, None)
-        .fit(Eligibility::new(run, demand), demand, &hosts)
-        .is_err()
+/// Returns whether quota, bookings and its own requirements let the gang `run` start on free capacity or on new nodes.
+fn can_start(view: PoolInPass<'_>, run: RunId, demand: &Demand, quota: &RunQuotas, growth: u64) -> bool {
+    let PoolInPass { input, id, nodes, .. } = view;
+    let timeline = PoolTimeline::new(bookings::list_planned(input, id));
+    let constraints = PoolConstraints::find(input, id, quota);
+    let scenario = PoolScenario::new(view, &timeline, input.silent, constraints.as_ref());
+
+    let who = Eligibility::new(run, demand);
+    let hosts = nodes.pool(id).into_iter().flat_map(|nodes| nodes.hosts(&demand.need));
+    scenario.fit(who, demand, &Vec::from_iter(hosts.map(|(node, _)| node))).is_ok()
+        || is_served_by_new_nodes(&scenario, who, demand, growth)
 }
 
 /// Returns `true` if a gang with `demand` fits on the pool's nodes, counting those already requested and the `growth`

@@ -111,6 +111,8 @@ pub(crate) struct PoolTimeline {
     /// key only distinguishes entries on the same node.
     started: BTreeMap<(NodeId, usize), (Millis, NodeAmount)>,
     started_ends: BTreeSet<(Millis, NodeId)>,
+    /// The nodes on which the pass has started an element without a known end.
+    started_without_end: NodeMap<()>,
     /// The runs that the pass has started on nodes that take one user at a time, each with its expected end.
     pub(super) started_runs: BTreeMap<NodeId, Vec<(RunId, Millis)>>,
     cache: RefCell<NodeMap<Rc<NodeTimeline>>>,
@@ -270,7 +272,9 @@ impl PoolTimeline {
     /// Records an element that the pass has started. The index already counts its resources as taken.
     pub(crate) fn record_start(&mut self, node: NodeId, amount: impl FnOnce() -> NodeAmount, until: Millis) {
         self.cache.get_mut().remove(node);
-        if until != Millis::NEVER {
+        if until == Millis::NEVER {
+            *self.started_without_end.entry(node) = Some(());
+        } else {
             self.started.insert((node, self.started.len()), (until, amount()));
             self.started_ends.insert((until, node));
         }
@@ -340,11 +344,10 @@ impl PoolTimeline {
         find_end: &dyn Fn(Fence, &Attempt) -> Millis,
     ) -> Option<NodeTimeline> {
         let state = view.input.state;
-        let (free, clears) = view.nodes.find_ready(id)?;
+        let (free, _) = view.nodes.find_ready(id)?;
         let node = must_exist(state.node(id))?;
 
-        // The index is ahead of the state if this pass has started a run without a known end.
-        let mut has_unknown_end = clears == Millis::NEVER && node.clears != Millis::NEVER;
+        let mut has_unknown_end = self.started_without_end.get(id).is_some();
         let mut ends = Vec::with_capacity(node.attempts.len());
         ends.extend(self.started.range((id, 0)..(id, self.started.len())).map(|(_, end)| *end));
 

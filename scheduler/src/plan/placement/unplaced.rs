@@ -3,7 +3,7 @@
 
 use super::constraints::PoolConstraints;
 use super::running_limit::RunningLimit;
-use super::timeline::{PoolInPass, PoolTimeline, ReservationKind};
+use super::timeline::{PoolInPass, PoolTimeline, Reservation, ReservationKind};
 use crate::demand::Demand;
 use crate::ids::{NodeId, RunId};
 use crate::index::{Demands, Lane, NeedCounts, Queue, Rank};
@@ -101,6 +101,8 @@ pub(crate) struct Unplaced<'a> {
     pub(crate) elastic_nodes: u64,
     /// How many such nodes a run needs in addition to its victims' places.
     pub(crate) nodes_for_stops: u64,
+    /// That run.
+    pub(crate) run_for_stops: Option<RunId>,
 }
 
 impl<'a> Unplaced<'a> {
@@ -238,10 +240,23 @@ impl<'a> Unplaced<'a> {
             limit: self.limit,
             constraints: self.constraints.clone(),
             state: input.state,
+            rented: self.list_rented_gangs().map(|(_, claim)| claim.run).collect(),
             walk,
             seen: BTreeSet::new(),
             steps: 0,
         }
+    }
+
+    /// Lists the reservations of the gangs whose claims wait for new nodes, each with its position.
+    pub(crate) fn list_rented_gangs(&self) -> impl Iterator<Item = (usize, &Reservation)> {
+        let reservations = self.timeline.reservations().iter().enumerate();
+        reservations.filter(|(_, other)| other.kind == ReservationKind::Claim && other.future_nodes > 0)
+    }
+
+    /// Returns the reservation of the [distant](Self::distant) run.
+    pub(crate) fn find_distant_reservation(&self) -> Option<&Reservation> {
+        let mut reservations = self.timeline.reservations().iter();
+        reservations.find(|other| other.kind == ReservationKind::Queue && Some(other.run) == self.distant)
     }
 
     /// Returns whether a reservation counts on nodes that its run does not request now, so that other runs may not get them.
@@ -268,6 +283,8 @@ pub(crate) struct GangWalk<'a> {
     /// A copy of the pool's constraints, which is charged with the gangs that get nodes.
     constraints: Option<PoolConstraints<'a>>,
     state: &'a State,
+    /// The gangs that have got their nodes already.
+    rented: Vec<RunId>,
     walk: QueueWalk<'a, BlockedGangs<'a>>,
     seen: BTreeSet<(Need, u32)>,
     pub(crate) steps: u64,
@@ -306,6 +323,10 @@ impl GangWalk<'_> {
                     EqualGangs { first: rank.run(), need, members, count }
                 }
             };
+
+            let rented = self.rented.iter().filter_map(|id| self.state.run(*id));
+            let equal = rented.filter(|run| (run.need, run.members()) == (gangs.need, gangs.members));
+            gangs.count = gangs.count.saturating_sub(equal.count() as u64);
 
             // Return only gangs that quota and the workspace's limit allow, and each shape only once.
             let demand = must_exist(self.state.run(gangs.first))?.demand();

@@ -11,6 +11,7 @@ use super::fair_share_drain::{self, FairShareDrain, QuotaGroup};
 use super::fair_share_order::FairShareOrder;
 use super::projected_quota::ProjectedQuota;
 use super::reclaim::QuotaReclaim;
+use crate::command::PlanCommand;
 use crate::ids::PoolId;
 use crate::index::Index;
 use crate::mutants::{self, Mutant};
@@ -32,6 +33,7 @@ pub(crate) fn grant(
 ) -> Quota {
     requests.retain(|request| request.nodes > 0);
     keep_one_probe(input.state, &mut requests);
+    let proposed = std::mem::take(&mut plan.proposed_claims);
     if mutants::is(Mutant::IgnoreQuota) {
         for request in &requests {
             request_nodes(input, request, request.nodes, plan);
@@ -77,10 +79,16 @@ pub(crate) fn grant(
     }
 
     grants.cancel_drains(plan);
+
+    // A gang's claim comes with its batch. Single runs have theirs if their pool gets any node.
+    let renting = plan.list_renting_pools();
+    let is_due =
+        |it: &PlanCommand| matches!(it, PlanCommand::ClaimQuota { pool, .. } if renting.contains(pool));
+    plan.commands.extend(proposed.into_iter().filter(is_due));
     grants.quota
 }
 
-/// Drops all but the first request of a pool that must probe. Several stages may each have asked for its one node.
+/// Drops all but the first request of a pool that must probe. Several stages may each have asked for one.
 fn keep_one_probe(state: &State, requests: &mut Vec<NodeRequest>) {
     let mut probing = BTreeSet::new();
     requests.retain(|request| {

@@ -28,10 +28,12 @@ pub(crate) struct NodeRequest {
     pub(crate) has: u64,
     /// Whether other accounts may lose nodes for this request.
     pub(crate) may_take: bool,
-    /// How many of the nodes only single or elastic runs need, which have no claim on them.
+    /// How many of the nodes only single or elastic runs need, which have no claim on places.
     pub(crate) unclaimed: u64,
     /// The gang that a trial has started on the batch, and that claims it.
     pub(crate) gang: Option<RunId>,
+    /// The runs that claim quota with the nodes, each with its number of elements.
+    pub(crate) claimants: Vec<(RunId, u32)>,
     /// Whether the nodes help only together with runs that are stopped once they are ready.
     pub(crate) is_for_stops: bool,
 }
@@ -67,16 +69,16 @@ impl NodeRequest {
             may_take,
             unclaimed: 0,
             gang: None,
+            claimants: Vec::new(),
             is_for_stops: false,
         }
     }
 
-    /// Lowers the request to the one node with which a pool probes its provider. A gang claims it only if it needs no other.
-    pub(crate) fn cut_to_probe(&mut self) {
-        self.gang = self.gang.filter(|_| self.batch == 1);
-        self.unclaimed = u64::from(self.unclaimed == self.nodes);
-        self.batch = 1;
-        self.nodes = 1;
+    /// Lowers the request to the one batch of `nodes` with which a pool probes its provider. A gang claims it only if it needs
+    /// no other.
+    pub(crate) fn cut_to_probe(self, nodes: u64) -> NodeRequest {
+        let gang = self.gang.filter(|_| self.batch == nodes);
+        NodeRequest { gang, unclaimed: u64::from(self.unclaimed == self.nodes), batch: nodes, nodes, ..self }
     }
 
     /// Returns the number of vCPUs in one batch.

@@ -1,18 +1,24 @@
 //! Computes how many more nodes each pool can get, and whether they would serve a run.
 
 use super::node_count::elements_per_node;
+use super::quota_claims::QuotaClaims;
 use crate::command::Place;
 use crate::demand::Demand;
 use crate::ids::{PoolId, RunId};
-use crate::index::Index;
+use crate::index::{Index, Nodes};
 use crate::plan::assertions::must_exist;
 use crate::plan::pass::PlanInput;
 use crate::plan::placement::eligibility::Eligibility;
 use crate::plan::quota::kept_quota::KeptQuota;
 use crate::plan::scenario::PoolScenario;
+use crate::state::nodes::{Draining, Node, NodePhase};
 use crate::state::pools::Pool;
 use crate::state::run_quota::RunQuotas;
+use crate::time::Millis;
 use std::collections::BTreeMap;
+
+/// The time for which runs wait until the cloud has deleted a VM, so that their pool can replace it.
+const REPLACEMENT_TIME: Millis = Millis::seconds(300);
 
 /// The number of further nodes that each pool can get, computed lazily the first time that a pool is queried.
 pub(crate) struct Growth<'a> {
@@ -20,11 +26,13 @@ pub(crate) struct Growth<'a> {
     open: BTreeMap<PoolId, u64>,
     /// The ledger of run quotas, with the starts and claims that this pass has decided.
     pub(crate) quota: RunQuotas,
+    pub(crate) quota_claims: QuotaClaims,
 }
 
 impl<'a> Growth<'a> {
     pub(crate) fn of(input: &'a PlanInput<'a>) -> Growth<'a> {
-        Growth { input, open: BTreeMap::new(), quota: input.state.copy_quota_for_plan(input.moment()) }
+        let quota = input.state.copy_quota_for_plan(input.moment());
+        Growth { input, open: BTreeMap::new(), quota, quota_claims: QuotaClaims::of(input.state) }
     }
 
     /// Charges the ledger for a claim that this pass has made, so that runs of later pools leave its quota. A claim without
@@ -66,6 +74,22 @@ impl<'a> Growth<'a> {
     }
 }
 
+/// Counts the VMs that `pool` has just lost, and can replace once they are gone.
+pub(crate) fn count_lost_nodes(input: &PlanInput<'_>, (id, pool): (PoolId, &Pool), nodes: &Nodes) -> u64 {
+    let state = input.state;
+    let is_changing = nodes.pool(id).is_some_and(|own| own.is_changing() || own.draining().next().is_some());
+    if !is_changing || state.has_failed(pool) || !state.may_choose_pool(id) || state.machines().has_pool(id) {
+        return 0;
+    }
+    let is_replaced = |node: &Node| {
+        let is_going =
+            matches!(node.phase, NodePhase::Draining { why: Draining::Evicted } | NodePhase::Leaving);
+        node.pool == id && is_going && input.now.since(node.since) < REPLACEMENT_TIME
+    };
+    let lost = nodes.leaving_nodes().filter(|node| state.node(*node).is_some_and(is_replaced)).count() as u64;
+    lost.saturating_sub(pool.nodes.saturating_sub(pool.settings.max_instances).into())
+}
+
 /// Returns whether the nodes that are on their way, and the `growth` nodes that the pool could request, make room for a
 /// waiting run. It then needs neither a victim nor a fallback.
 pub(crate) fn is_served_by_new_nodes(
@@ -81,6 +105,6 @@ pub(crate) fn is_served_by_new_nodes(
     let missing = u64::from(demand.members).saturating_sub(new);
     let count_places = |node| u64::from(scenario.count_places(who, demand, node, &[]));
     new > 0
-        && scenario.has_quota(&who, demand)
+        && scenario.has_quota_on_new_nodes(&who, demand)
         && (missing == 0 || view.list_ready_nodes().into_iter().map(count_places).sum::<u64>() >= missing)
 }

@@ -5,6 +5,7 @@
 
 use super::node_request::NodeRequest;
 use super::pool_growth::Growth;
+use super::quota_claims;
 use super::scale::ScaledPool;
 use super::wanted_nodes::{NodeSupply, WantedNodes, count_wanted_nodes};
 use crate::ids::RunId;
@@ -103,7 +104,7 @@ pub(super) fn choose_rentals(
             wanted.gangs.iter().filter(|batch| batch.is_granted).map(|batch| batch.nodes).sum();
         let for_singles = wanted.singles.min(growth.saturating_sub(for_gangs));
         let is_in_doubt = (wanted.elastic > 0
-            || (for_singles > below_min && !is_count_exact(view, unplaced)))
+            || (for_singles > below_min && !is_count_exact(view, unplaced, &wanted, growth)))
             && can_tell_unused(input.state, unplaced, &wanted);
         if !has_rental && !is_in_doubt {
             return wanted;
@@ -114,20 +115,28 @@ pub(super) fn choose_rentals(
             base.get_or_insert_with(|| PlacementTrial::of_pool(input, queues, nodes, elastic, plan)).clone();
 
         // The nodes that are coming are ready first, and only a gang's claim makes runs wait for the new ones.
+        let mut started = Vec::new();
         if !has_rental && supply.coming > 0 {
             trial.boot_nodes(id);
-            trial.settle(id);
+            started = trial.settle(id).unwrap_or_default();
         }
         let Some(outcome) = trial.try_rental(id, for_gangs + for_singles + wanted.elastic) else {
             return wanted;
         };
-        if !assign_gangs(input.state, &mut wanted.gangs, outcome.started, &mut corrections) {
+        started.extend(outcome.started);
+        if !assign_gangs(input, &mut wanted.gangs, &started, &mut corrections) {
             continue;
         }
 
         // Elastic runs give their nodes up first. The nodes that go with stops have had a trial of their own.
         let unused = outcome.unused.saturating_sub(unplaced.nodes_for_stops);
         if !is_in_doubt || unused == 0 || (wanted.elastic == 0 && for_singles <= below_min) {
+            if can_tell_unused(input.state, unplaced, &wanted) {
+                spare_nodes(&mut wanted.gangs, unused.saturating_sub(for_singles + wanted.elastic));
+            }
+            if for_singles > 0 && quota_claims::has_rivals(view) {
+                wanted.claimants = count_singles(input.state, &started);
+            }
             return wanted;
         }
         corrections.max_elastic = wanted.elastic.saturating_sub(unused);
@@ -137,12 +146,45 @@ pub(super) fn choose_rentals(
     }
 }
 
-/// Returns whether only single runs wait, and nothing but capacity decides which of them start. That is the usual case, and
-/// needs no trial.
-fn is_count_exact(view: PoolInPass<'_>, unplaced: &Unplaced<'_>) -> bool {
+/// Counts the elements that have `started` of each run that is no gang, and has no claim on places.
+fn count_singles(state: &State, started: &[(RunId, u32)]) -> BTreeMap<RunId, u32> {
+    let mut singles = BTreeMap::new();
+    for &(id, elements) in started {
+        if state.run(id).is_some_and(|run| run.members() == 1) && state.claim(id).is_none() {
+            *singles.entry(id).or_default() += elements;
+        }
+    }
+    singles
+}
+
+/// Takes `unused` nodes from the last of the `batches`, whose gangs have found room beside the earlier ones.
+fn spare_nodes(batches: &mut [GangBatch], mut unused: u64) {
+    for batch in batches.iter_mut().rev().filter(|batch| batch.is_granted) {
+        let spared = unused.min(batch.nodes);
+        batch.nodes -= spared;
+        unused -= spared;
+    }
+}
+
+/// Returns whether the nodes go to single runs, and nothing but capacity decides which of them start. That is the usual case,
+/// and needs no trial.
+fn is_count_exact(view: PoolInPass<'_>, unplaced: &Unplaced<'_>, wanted: &WantedNodes, growth: u64) -> bool {
     let state = view.input.state;
-    unplaced.gangs.is_empty()
-        && unplaced.distant.is_none()
+
+    // A distant run stays first, so no gang behind it gets to reserve the nodes that it leaves over. After a failure it counts
+    // on no new node until one has come.
+    let reserved: usize = unplaced.timeline.reservations().iter().map(|other| other.future_nodes).sum();
+    let is_uncontested = match unplaced.distant {
+        None => unplaced.gangs.is_empty(),
+        Some(_) if state.has_failed(view.pool) => false,
+        Some(distant) => {
+            unplaced.gangs.first().is_none_or(|(_, first, _)| first.run() == distant)
+                && wanted.gangs.iter().all(|batch| !batch.is_granted)
+                && wanted.singles.min(growth) + reserved as u64 <= growth
+        }
+    };
+    is_uncontested
+        && unplaced.head.is_none()
         && unplaced.constraints.is_none()
         && unplaced.timeline.bookings.is_empty()
         && !state.limits_running(view.pool.workspace)
@@ -156,7 +198,8 @@ fn can_tell_unused(state: &State, unplaced: &Unplaced<'_>, wanted: &WantedNodes)
     (!has_untried && unplaced.scattered.is_none()) || unplaced.reserves_new_nodes(state)
 }
 
-/// Drops the nodes for single and elastic runs whose quota or slots other pools have taken, or will take once their nodes are ready.
+/// Drops the nodes for single and elastic runs that the pools which were planned later have left without quota or slots. Not
+/// all of those runs have claims, and an owner's start goes before any borrower's claim.
 pub(crate) fn drop_outdated(
     input: &PlanInput<'_>,
     index: &Index,
@@ -186,7 +229,7 @@ pub(crate) fn drop_outdated(
         }
 
         // Nodes beyond the free quota are tried once that has been reclaimed.
-        let needed = own.iter().filter(|request| request.gang.is_some() || request.unclaimed > 0);
+        let needed = own.iter().filter(|it| it.gang.is_some() || it.unclaimed > 0);
         let count = needed.map(|request| request.nodes).sum::<u64>().min(growth.nodes(id, pool));
         if count == 0 {
             continue;
@@ -212,11 +255,18 @@ pub(crate) fn drop_outdated(
 /// Gives each batch one of the gangs that have `started`, as its claimant. Returns `false` if one that rents nodes gets none,
 /// and adds that to `corrections`.
 fn assign_gangs(
-    state: &State,
+    input: &PlanInput<'_>,
     batches: &mut [GangBatch],
-    mut started: Vec<RunId>,
+    started: &[(RunId, u32)],
     corrections: &mut RentalCorrections,
 ) -> bool {
+    let state = input.state;
+    let mut started = Vec::from_iter(started.iter().map(|(id, _)| *id));
+    started.retain(|id| state.claim(*id).is_none_or(|claim| !claim.waits_for_nodes()));
+
+    // A gang that pauses after a partial supply has no right to new nodes, so the claim of a later one goes ahead of it.
+    let is_pausing = |id: &mut RunId| state.run(*id).is_some_and(|run| run.gang_at() > input.now);
+    let mut passed = started.extract_if(.., is_pausing).count();
     let mut is_confirmed = true;
     for equal in batches.chunk_by_mut(|one, other| one.gangs.first == other.gangs.first) {
         let EqualGangs { need, members, .. } = equal[0].gangs;
@@ -228,6 +278,10 @@ fn assign_gangs(
             match gangs.get(at) {
                 Some(gang) => batch.claimant = state.claim(*gang).is_none().then_some(*gang),
                 None if batch.nodes == 0 => {}
+                None if at == 0 && passed > 0 => {
+                    batch.claimant = Some(batch.gangs.first).filter(|gang| state.claim(*gang).is_none());
+                    passed -= 1;
+                }
                 None => {
                     corrections.add_failure(batch, gangs.len() as u64);
                     is_confirmed = false;

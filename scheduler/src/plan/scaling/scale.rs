@@ -10,7 +10,7 @@ use crate::isolation::Isolation;
 use crate::mutants::{self, Mutant};
 use crate::plan::assertions::must_exist;
 use crate::plan::pass::{DrainMode, Plan, PlanInput};
-use crate::plan::placement::timeline::{ReservationKind, STORING_TIME};
+use crate::plan::placement::timeline::STORING_TIME;
 use crate::plan::placement::unplaced::Unplaced;
 use crate::state::State;
 use crate::state::nodes::{Draining, NodePhase};
@@ -116,8 +116,7 @@ fn give_back(
     let surplus = nodes.serving().saturating_sub(min_nodes(pool, Some(nodes))) as usize;
 
     // Claims and single runs keep the coming nodes that they wait for.
-    let claims = unplaced.timeline.reservations().iter().filter(|other| other.kind == ReservationKind::Claim);
-    let claimed: usize = claims.map(|claim| claim.future_nodes).sum();
+    let claimed: usize = unplaced.list_rented_gangs().map(|(_, claim)| claim.future_nodes).sum();
     let for_singles = unplaced.nodes_for_singles(state, pool, &unplaced.limit, nodes.coming().len() as u64);
     let coming = nodes.coming().skip(claimed + for_singles as usize);
 
@@ -236,9 +235,17 @@ pub(crate) fn min_nodes(pool: &Pool, nodes: Option<&PoolNodes>) -> u32 {
     settings.min_instances.max(busy.saturating_add(headroom).min(settings.max_instances))
 }
 
-/// Returns whether the pool tries a single node before it requests more, as it does after a failure and with a new image.
+/// Returns whether the pool makes one request before any others, as it does after a failure and with a new image.
 pub(crate) fn must_probe(state: &State, id: PoolId, pool: &Pool) -> bool {
     state.has_failed(pool) || state.rentals().pool(id).is_some_and(RentedPool::tries_image)
+}
+
+/// Returns the size of a probe for a run that needs `batch` nodes together. One node shows whether nodes boot. After a refusal
+/// it would say nothing about the stock for a gang, and idle until the rest came.
+pub(crate) fn count_probe_nodes(state: &State, id: PoolId, batch: u64) -> u64 {
+    let may_not_boot =
+        state.rentals().pool(id).is_some_and(|pool| pool.tries_image() || pool.failed_boots > 0);
+    if may_not_boot { 1 } else { batch }
 }
 
 /// Returns the requests for nodes that the pool makes in this pass, in which it has `released` idle nodes.
@@ -287,19 +294,24 @@ fn plan_node_requests(
     let plain = NodeRequest::new(input, id, pool, serving, nodes);
     let request = |nodes, batch| NodeRequest { nodes, batch, ..plain.clone() };
 
-    let mut requests = list_requests(wanted, below_min, unplaced.nodes_for_stops > 0, request);
-    if is_probing {
-        requests.truncate(1);
-        requests.iter_mut().for_each(NodeRequest::cut_to_probe);
+    let requests = list_requests(state, wanted, below_min, request);
+    if !is_probing {
+        return requests;
     }
-    requests
+
+    // A request that the free quota covers goes first, since the others may never be granted.
+    let probes = requests.into_iter().map(|request| {
+        let nodes = count_probe_nodes(state, id, request.batch);
+        request.cut_to_probe(nodes)
+    });
+    Vec::from_iter(probes.min_by_key(|probe| probe.nodes > growth))
 }
 
 /// Turns `wanted` into requests, the most urgent first. `request` makes a plain one of a number of nodes and a batch size.
 fn list_requests(
+    state: &State,
     wanted: WantedNodes,
     below_min: u64,
-    is_for_stops: bool,
     request: impl Fn(u64, u64) -> NodeRequest,
 ) -> Vec<NodeRequest> {
     let mut requests = Vec::new();
@@ -307,12 +319,19 @@ fn list_requests(
         requests.push(NodeRequest { gang: batch.claimant, ..request(batch.nodes, batch.nodes) });
     }
     if wanted.singles > 0 {
+        let claimants = Vec::from_iter(wanted.claimants);
         let unclaimed = wanted.singles.saturating_sub(below_min);
-        requests.push(NodeRequest { unclaimed, ..request(wanted.singles, 1) });
+        requests.push(NodeRequest { unclaimed, claimants, ..request(wanted.singles, 1) });
     }
     if wanted.optional > 0 {
-        let optional = request(wanted.optional, 1);
-        requests.push(NodeRequest { may_take: false, unclaimed: wanted.elastic, is_for_stops, ..optional });
+        let challenger = wanted.challenger.and_then(|id| Some((id, state.run(id)?.members())));
+        requests.push(NodeRequest {
+            may_take: false,
+            unclaimed: wanted.elastic,
+            claimants: Vec::from_iter(challenger),
+            is_for_stops: challenger.is_some(),
+            ..request(wanted.optional, 1)
+        });
     }
     requests
 }

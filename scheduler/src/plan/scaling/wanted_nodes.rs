@@ -1,6 +1,7 @@
 //! Counts the new nodes that the waiting runs of a pool would fill. A [trial](super::rental_trials) has the last word.
 
-use super::node_count::elements_per_node;
+use super::node_count::{elements_per_node, free_after};
+use super::pool_growth::count_lost_nodes;
 use super::rental_trials::{GangBatch, RentalCorrections};
 use crate::command::QuotaKey;
 use crate::demand::Demand;
@@ -17,6 +18,7 @@ use crate::state::State;
 use crate::state::pools::Pool;
 use crate::state::runs::Run;
 use crate::time::Millis;
+use std::collections::BTreeMap;
 
 /// The maximum number of gangs for which one pass requests nodes.
 const GANGS_PER_PASS: usize = 64;
@@ -27,10 +29,14 @@ pub(super) struct WantedNodes {
     pub(super) gangs: Vec<GangBatch>,
     /// The number of nodes for other runs, and for the pool's minimum.
     pub(super) singles: u64,
+    /// The runs that claim quota with those nodes, each with its number of elements.
+    pub(super) claimants: BTreeMap<RunId, u32>,
     /// The number of nodes for a scattered gang, to go with stops, and for elastic runs. They come only from free quota.
     pub(super) optional: u64,
     /// How many of the `optional` nodes are for elastic runs.
     pub(super) elastic: u64,
+    /// The run whose stops some of the `optional` nodes go with.
+    pub(super) challenger: Option<RunId>,
 }
 
 /// Divides `supply` among the gangs, the other runs and the elastic runs, in that order. The pool is `below_min` nodes
@@ -47,6 +53,8 @@ pub(super) fn count_wanted_nodes(
     let open_at_first = supply.open;
     let grantable = max_grantable(input.state, pool, supply.growth);
 
+    let claimed: usize = unplaced.list_rented_gangs().map(|(_, claim)| claim.future_nodes).sum();
+    supply.coming = supply.coming.saturating_sub(claimed as u64);
     let gangs = plan_gang_requests(view, unplaced, &mut supply, corrections, plan);
     let for_scattered =
         unplaced.scattered.map_or(0, |gang| count_extra_nodes(input, gang, &mut supply, plan));
@@ -59,18 +67,54 @@ pub(super) fn count_wanted_nodes(
     if has_idle_node_for_owners(view) {
         needed = 0;
     }
-    let for_minimum = below_min.saturating_sub(for_gangs).min(open);
-    let singles = needed.saturating_sub(coming).min(open).min(corrections.max_singles).max(for_minimum);
+    let mut singles = needed.saturating_sub(coming).min(open).min(corrections.max_singles);
+    if singles.min(growth) > 0 {
+        let usable = growth.saturating_sub(count_withheld_nodes(view, unplaced, 1));
+        if singles.min(growth) > usable {
+            singles = usable;
+        }
+    }
+    singles = singles.max(below_min.saturating_sub(for_gangs).min(open));
 
     // Elastic runs get the nodes that single runs leave over, and grow only into quota that is still free.
     let left_over = (coming + singles).saturating_sub(needed);
     let still_free = open.min(growth.saturating_sub(for_scattered)).saturating_sub(singles);
-    let for_stops = unplaced.nodes_for_stops.saturating_sub(left_over).min(still_free);
-    let for_both =
-        (unplaced.elastic_nodes + unplaced.nodes_for_stops).saturating_sub(left_over).min(still_free);
+
+    // The trial of the nodes that go with stops knew nothing of this pass's other rentals, so the next pass repeats it.
+    let with_stops = if for_gangs + singles > 0 { 0 } else { unplaced.nodes_for_stops };
+    let for_stops = with_stops.saturating_sub(left_over).min(still_free);
+    let for_both = (unplaced.elastic_nodes + with_stops).saturating_sub(left_over).min(still_free);
     let elastic = (for_both - for_stops).min(corrections.max_elastic);
 
-    WantedNodes { gangs, singles, optional: for_scattered + for_stops + elastic, elastic }
+    let optional = for_scattered + for_stops + elastic;
+    let challenger = unplaced.run_for_stops.filter(|_| for_stops > 0);
+    WantedNodes { gangs, singles, claimants: BTreeMap::new(), optional, elastic, challenger }
+}
+
+/// Returns how many new nodes a distant reservation withholds from all waiting runs of up to `members`, gangs and single runs
+/// apart. A pool at its quota is in that state for hours, and trials would reject the same rental in each pass.
+fn count_withheld_nodes(view: PoolInPass<'_>, unplaced: &Unplaced<'_>, members: u32) -> u64 {
+    let PlanInput { state, now, .. } = *view.input;
+    let Some((reservation, queue)) = unplaced.find_distant_reservation().zip(unplaced.queue) else {
+        return 0;
+    };
+    let Some(run) = must_exist(state.run(reservation.run)) else { return 0 };
+
+    // A run can use a reserved node if it ends in time, or fits beside a member.
+    let capacity = view.pool.capacity();
+    let beside = free_after(capacity, &run.need.on(capacity), 1);
+    let ready = now.after(view.pool.usual_boot_time());
+    let mut may_pass = false;
+    queue.search(|_, demands| {
+        let min = &demands.bounds.min;
+        let is_candidate = (min.members > 1) == (members > 1)
+            && min.members <= members
+            && (ready.after(min.time) <= reservation.from || beside.fits(&min.need.on(capacity)));
+        may_pass |= is_candidate && demands.is_item();
+        is_candidate && !may_pass
+    });
+    let lost = count_lost_nodes(view.input, (view.id, view.pool), view.nodes);
+    if may_pass { 0 } else { (reservation.future_nodes as u64).saturating_sub(lost) }
 }
 
 /// Returns whether a node that takes only the runs of the cluster's owners is idle. New nodes of its pool would be beside
@@ -159,10 +203,17 @@ fn plan_gang_requests(
             let taken = missing.min(supply.coming);
             let requested = missing - taken;
             let is_granted = requested <= supply.growth;
+            let is_withheld = is_granted
+                && requested > 0
+                && requested + count_withheld_nodes(view, unplaced, equal.members) > supply.growth;
             let is_allowed = requested <= supply.open.min(max_batch)
+                && !is_withheld
                 && (is_granted || correction.extra_nodes == 0)
                 && equal.members <= supply.limit.of(input.state, equal.first);
-            if !is_allowed || requests >= GANGS_PER_PASS {
+
+            // A gang that waits although enough is free is kept from that by a reservation, and takes nothing from later ones.
+            let has_reservation = unplaced.timeline.reservations().iter().any(|it| it.run == equal.first);
+            if !is_allowed || requests >= GANGS_PER_PASS || (missing == 0 && !has_reservation) {
                 break;
             }
             requests += usize::from(requested > 0);
@@ -220,6 +271,10 @@ fn count_free_places(
         hosts = constraints.trim_hosts(first, need, hosts);
     }
     hosts.retain(|(node, _)| !input.silent.contains(node) && !input.state.is_agent_too_old(*node, first));
+    for (position, _) in unplaced.list_rented_gangs() {
+        let claimed = unplaced.timeline.list_reserved_nodes(position);
+        hosts.retain(|(node, _)| !claimed.contains(node));
+    }
 
     hosts.iter().map(|(_, members)| u64::from(*members)).sum()
 }

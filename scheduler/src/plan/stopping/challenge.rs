@@ -225,10 +225,13 @@ impl StopStage<'_> {
     pub(super) fn count_used_nodes(&self, id: RunId, proposed: u64, plan: &Plan) -> u64 {
         let PoolInPass { input, id: pool, nodes, .. } = self.view;
         let coming = nodes.pool(pool).map_or(0, |nodes| nodes.coming().len() as u64);
+        let claimed = self.unplaced.list_rented_gangs().map(|(_, claim)| claim.future_nodes as u64);
+        let coming = coming.saturating_sub(claimed.sum());
         let Some(queues) = self.queues.filter(|_| proposed > coming) else { return proposed };
 
         let mut trial = PlacementTrial::of_pool(input, queues, nodes, self.elastic, plan);
-        if trial.try_rental(pool, proposed - coming).is_none_or(|outcome| outcome.started.contains(&id)) {
+        let outcome = trial.try_rental(pool, proposed - coming);
+        if outcome.is_none_or(|outcome| outcome.started.iter().any(|(run, _)| *run == id)) {
             return proposed;
         }
 

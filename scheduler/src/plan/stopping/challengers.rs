@@ -14,6 +14,7 @@ use crate::plan::pass::Plan;
 use crate::plan::placement::timeline::{PoolInPass, ReservationKind};
 use crate::plan::queue::queue_walk::QueueWalk;
 use crate::plan::scenario::PoolScenario;
+use crate::plan::trial::is_limited;
 use crate::policy::{Band, Preemption};
 use crate::resources::Resources;
 use crate::run_quota::QuotaHolder;
@@ -82,6 +83,8 @@ pub(super) struct StopSupply<'a> {
     resistances: OnceCell<Resistances<'a>>,
     /// Whether any unit has had its turn and has just saved, so that it could yield.
     has_fresh_units: bool,
+    /// The number of nodes that the pool could request now.
+    open: u64,
 }
 
 /// Lists the attempts in a pool that are not stopping, and that `selects` accepts.
@@ -126,7 +129,7 @@ pub(super) fn list_units(view: PoolInPass<'_>) -> Vec<StopUnit<'_>> {
 
 impl<'a> StopSupply<'a> {
     /// Finds the units that could yield or shrink. `elastic` has the pool's running elastic runs.
-    pub(super) fn survey(view: PoolInPass<'a>, elastic: &[RunId]) -> StopSupply<'a> {
+    pub(super) fn survey(view: PoolInPass<'a>, elastic: &[RunId], open: u64) -> StopSupply<'a> {
         let state = view.input.state;
         let mut attempts = BTreeMap::new();
 
@@ -157,6 +160,7 @@ impl<'a> StopSupply<'a> {
             lowest_band: OnceCell::new(),
             resistances: OnceCell::new(),
             has_fresh_units,
+            open,
         }
     }
 
@@ -299,12 +303,13 @@ impl<'a> StopSupply<'a> {
             return true;
         }
 
-        // The flexible units help with their places, or with their quota if a free place exists.
+        // The flexible units help with their places, or with their quota or slots if a place is free or can be rented.
         if !self.flexible.is_empty() {
             let has_free_place =
                 |nodes: &PoolNodes| nodes.last_host(&min.need, 1, view.input.silent).is_some();
             if self.max_need.fits(&min.need.on(&Resources::default()))
                 || view.nodes.pool(view.id).is_some_and(has_free_place)
+                || (self.open > 0 && is_limited(view.input.state, view.pool))
             {
                 return true;
             }

@@ -3,7 +3,7 @@
 use super::{ApplyContext, IndexUpdate, State};
 use crate::command::Place;
 use crate::ids::{NodeId, PoolId, RunId};
-use crate::state::claims::PreemptionClaim;
+use crate::state::claims::{PreemptionClaim, QuotaClaim};
 use crate::state::migration;
 
 impl State {
@@ -34,8 +34,8 @@ impl State {
         places: &[Place],
         context: &mut ApplyContext<'_>,
     ) -> Option<()> {
-        let is_waiting = self.run(id).is_some_and(|run| run.pool == pool && run.startable() > 0);
-        let is_valid = is_waiting && self.find_live_claim(id).is_none() && self.has_ready_nodes(id, places);
+        let is_valid =
+            self.waits_in(id, pool) && self.find_live_claim(id).is_none() && self.has_ready_nodes(id, places);
         if !self.has_reached(migration::PREPAID_CLAIMS) || !is_valid {
             return None;
         }
@@ -44,6 +44,26 @@ impl State {
         self.claims.insert(id, claim);
         context.touch(IndexUpdate::Pool(pool));
         Some(())
+    }
+
+    /// Stores the claim on quota of a run that still waits, in place of an earlier one. Returns whether it did.
+    pub(super) fn claim_quota(&mut self, id: RunId, claim: QuotaClaim) -> bool {
+        let is_valid = self.has_reached(migration::PREPAID_CLAIMS)
+            && claim.elements > 0
+            && self.waits_in(id, claim.pool);
+        if is_valid {
+            self.quota_claims.insert(id, claim);
+        }
+        is_valid
+    }
+
+    /// Removes the claim on quota of `run`, for which the runs of other pools may wait.
+    pub(super) fn release_quota(&mut self, run: RunId, context: &mut ApplyContext<'_>) {
+        if let Some(claim) = self.quota_claims.remove(&run)
+            && let Some(pool) = self.pool(claim.pool)
+        {
+            context.touch(IndexUpdate::Workspace(pool.workspace));
+        }
     }
 
     /// Returns whether all `places` are on ready nodes of the pool of the run `id`.
@@ -76,17 +96,22 @@ impl State {
         }
     }
 
-    /// Removes the claim of a run that starts on one of its claimed nodes.
+    /// Removes the claim of a run that starts an element on one of its claimed nodes, and that element's claim on quota.
     pub(super) fn redeem_claim(&mut self, run: RunId, on: NodeId) {
         if self.claim(run).is_some_and(|claim| claim.covers(on)) {
             self.claims.remove(&run);
+        }
+        if let Some(claim) = self.quota_claims.get_mut(&run) {
+            claim.elements -= 1;
+            if claim.elements == 0 {
+                self.quota_claims.remove(&run);
+            }
         }
     }
 
     /// Sets or clears the pinned run of a pool. A pin only preserves the present order, so the pool needs no new pass.
     pub(super) fn pin_run(&mut self, pool: PoolId, run: Option<RunId>) -> Option<()> {
-        let is_waiting = |id| self.run(id).is_some_and(|run| run.pool == pool && run.startable() > 0);
-        if !self.has_reached(migration::REARRANGEMENTS) || !run.is_none_or(is_waiting) {
+        if !self.has_reached(migration::REARRANGEMENTS) || !run.is_none_or(|id| self.waits_in(id, pool)) {
             return None;
         }
         self.pools.get_mut(&pool)?.pinned_run = run;

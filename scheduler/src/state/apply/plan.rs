@@ -11,6 +11,7 @@ use crate::limits::agreed;
 use crate::message::{Assignment, Rendezvous, StopCause, ToWorker};
 use crate::mutants::{self, Mutant};
 use crate::resources::Resources;
+use crate::state::claims::QuotaClaim;
 use crate::state::elements::ElementState;
 use crate::state::migration;
 use crate::state::nodes::{Node, NodePhase};
@@ -33,6 +34,13 @@ impl State {
             PlanCommand::Claim { run, nodes } => self.add_claim(*run, nodes, context).is_some(),
             PlanCommand::ClaimStart { run, pool, places } => {
                 self.claim_start(*run, *pool, places, context).is_some()
+            }
+            &PlanCommand::ClaimQuota { run, pool, elements, is_for_stops } => {
+                self.claim_quota(run, QuotaClaim { pool, since: self.now, elements, is_for_stops })
+            }
+            PlanCommand::ReleaseQuota { run } => {
+                self.release_quota(*run, context);
+                true
             }
             PlanCommand::ReleaseClaim { run } => {
                 self.release_claim(*run, context);

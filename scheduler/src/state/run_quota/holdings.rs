@@ -312,7 +312,9 @@ impl State {
 
     /// Records which of the `idle` GPUs of a node are out of service, so that they do not count as left for an owner.
     fn count_outage(&self, quota: &mut RunQuotas, id: NodeId, idle: Devices) {
-        let Some(node) = self.node(id).filter(|node| node.is_up()) else { return };
+        // A VM that gives way counts like one that its pool has not rented. Its drain could otherwise cost the run for which it
+        // is drained the quota to start.
+        let Some(node) = self.node(id).filter(|node| node.is_up() && !node.gives_way()) else { return };
         let Some(pool) = self.pool(node.pool) else { return };
         let devices = if node.is_ready() { idle.intersection(self.find_blocked_gpus(id)) } else { idle };
         if devices.is_empty() {

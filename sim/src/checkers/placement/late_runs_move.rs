@@ -36,7 +36,9 @@ fn is_late(run: &Run, now: Millis) -> bool {
 fn is_in_proportion(state: &State, id: RunId, run: &Run, pool: &Pool) -> bool {
     let price = |pool: &Pool| pool.settings.size.hourly_price_micros;
     if let Some((_, cheapest)) = find_cheapest(state, id, Tier::Dedicated) {
-        return state.is_offered_to(id, pool) && price(pool) <= 2 * cheapest.size.hourly_price_micros;
+        // A run may lodge on the spare CPUs of other sizes, but those are never rented for it.
+        let is_own_offer = pool.offer.as_ref().is_some_and(|held| state.list_offers(id).contains(&held.id));
+        return is_own_offer && price(pool) <= 2 * cheapest.size.hourly_price_micros;
     }
 
     let Some(from) = state.pool(run.pool) else { return false };

@@ -72,6 +72,8 @@ fn due(command: &PlanCommand) -> DecisionDeadline {
         PlanCommand::Preempt { .. }
         | PlanCommand::Claim { .. }
         | PlanCommand::ClaimStart { .. }
+        | PlanCommand::ClaimQuota { .. }
+        | PlanCommand::ReleaseQuota { .. }
         | PlanCommand::ReleaseClaim { .. }
         | PlanCommand::ReclaimNode { .. }
         | PlanCommand::GiveWay { .. }

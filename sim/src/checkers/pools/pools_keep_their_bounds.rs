@@ -35,7 +35,16 @@ struct PoolDecisions {
     /// Nodes on which a run starts.
     busy: BTreeSet<NodeId>,
     requests: u32,
+    /// The number of commands that make those requests. A gang's nodes take one.
+    batches: u32,
     releases: Vec<(NodeId, ReleaseReason)>,
+}
+
+impl PoolDecisions {
+    fn add_batch(&mut self, nodes: u32) {
+        self.requests += nodes;
+        self.batches += 1;
+    }
 }
 
 fn collect_decisions(commands: &[Command], state: &State) -> BTreeMap<PoolId, PoolDecisions> {
@@ -58,10 +67,8 @@ fn collect_decisions(commands: &[Command], state: &State) -> BTreeMap<PoolId, Po
                     of_pool.busy.extend(places.iter().map(|place| place.node));
                 }
             }
-            PlanCommand::RequestNode { pool } => decided.entry(*pool).or_default().requests += 1,
-            PlanCommand::RequestNodes { pool, count } => {
-                decided.entry(*pool).or_default().requests += *count;
-            }
+            PlanCommand::RequestNode { pool } => decided.entry(*pool).or_default().add_batch(1),
+            PlanCommand::RequestNodes { pool, count } => decided.entry(*pool).or_default().add_batch(*count),
             PlanCommand::ReleaseNode { node, reason } => {
                 // A quarantined node is replaced regardless of its pool's size. Another checker verifies the
                 // quarantine.
@@ -207,7 +214,7 @@ fn judge(commands: &[Command], state: &State, context: &PassContext<'_>, wall: W
             *all_starts.entry(pool.workspace).or_default() += starts;
         }
     }
-    for (id, PoolDecisions { starts, borrowed, busy, requests, releases }) in decided {
+    for (id, PoolDecisions { starts, borrowed, busy, requests, batches, releases }) in decided {
         let Some(pool) = state.pool(id) else { continue };
         let nodes: Vec<&Node> = state.nodes().map(|(_, node)| node).filter(|node| node.pool == id).collect();
         let serving = nodes.iter().filter(|node| serves(node)).count() as u32;
@@ -255,9 +262,13 @@ fn judge(commands: &[Command], state: &State, context: &PassContext<'_>, wall: W
             u64::from(requests) > missing + u64::from(at_limit)
         };
         let max = pool.settings.max_instances.saturating_sub(nodes.len() as u32);
+        // A failed boot is followed by one node, and a refusal by one node or one gang.
+        let has_gang = !gangs.is_empty() || count_arrivals(commands, state, id, pool) > 1;
+        let boots = state.rentals().pool(id).is_none_or(|rented| rented.failed_boots == 0);
+        let probes = if has_gang && boots { batches } else { requests };
         let failed = pool.boot_failures > 0 || state.scarce().of(pool).is_some();
         let is_closed = pool.deleting || state.pool_drain(id).is_some();
-        let alone = is_closed || state.retry_at(pool) > now || (failed && requests > 1);
+        let alone = is_closed || state.retry_at(pool) > now || (failed && probes > 1);
         // A gang requests nodes even without free quota, because lent quota may be reclaimed for it. So do the runs
         // behind it.
         let max = if gangs.is_empty() { max } else { u32::MAX };

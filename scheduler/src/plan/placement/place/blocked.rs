@@ -293,7 +293,7 @@ impl<'q> PoolPlacement<'_, 'q> {
             let has_failed = run.gang_at() > self.input.now || self.unplaced.undersupplied == Some(id);
             has_failed && run.demand().topology != Topology::Required
         });
-        let growth = Some(if is_pausing { 0 } else { self.growth });
+        let growth = Some(if is_pausing { 0 } else { self.count_reservable_nodes() });
         if is_scattered {
             vec![None]
         } else if self.input.state.has_failed(self.pool) {

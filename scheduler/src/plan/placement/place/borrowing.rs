@@ -14,13 +14,14 @@ use crate::plan::growth::{GrowthChance, GrowthObstacle, find_growth_chance, find
 use crate::plan::pass::Plan;
 use crate::plan::placement::eligibility::Eligibility;
 use crate::plan::placement::gang;
-use crate::plan::placement::timeline::{PoolTimeline, is_ending};
+use crate::plan::placement::timeline::is_ending;
 use crate::plan::scaling::node_count::elements_per_node;
 use crate::plan::scenario::PoolScenario;
 use crate::plan::stopping::victims::StopUnit;
 use crate::policy::Topology;
 use crate::state::elements::{ElementState, Tries};
 use crate::state::runs::Run;
+use crate::time::Millis;
 
 /// Where the runs that a pass has started may get further members.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -56,16 +57,20 @@ impl PoolPlacement<'_, '_> {
             return false;
         }
         let Some(run) = must_exist(state.run(id)) else { return false };
-        let Some(elastic) = run.elastic() else { return false };
+        let Some((elastic, until)) = run.elastic().zip(self.find_gathering_end(run)) else { return false };
 
-        let until = run.queued.after(find_rental_lead(self.pool));
         let is_gathering = self.input.now < until
-            && run.elements.state(0) == Some(ElementState::Waiting(Tries::default()))
             && nodes.last_host(&run.need, elastic.settings.max.into(), &self.unplaced.excluded).is_none();
         if is_gathering {
             plan.look_again_at(until);
         }
         is_gathering
+    }
+
+    /// Returns until when an elastic run waits for the nodes that are coming, or `None` if it has started before.
+    fn find_gathering_end(&self, run: &Run) -> Option<Millis> {
+        let is_first_start = run.elements.state(0) == Some(ElementState::Waiting(Tries::default()));
+        is_first_start.then(|| run.queued.after(find_rental_lead(self.pool)))
     }
 
     /// Adds borrowed members to the starts of elastic runs among the plan's commands from position `first` on.
@@ -308,12 +313,9 @@ impl PoolPlacement<'_, '_> {
             return 0;
         }
 
-        let mut hosts = self.list_free_hosts(run);
-        if !self.timeline.bookings.is_empty() {
-            let demand = run.demand();
-            let booked = PoolTimeline::new(self.timeline.bookings.clone());
-            hosts = booked.narrow_hosts(self.view(), &Eligibility::new(id, &demand), &demand, &hosts);
-        }
+        let demand = run.demand();
+        let who = Eligibility::new(id, &demand);
+        let hosts = self.timeline.narrow_hosts(self.view(), &who, &demand, &self.list_free_hosts(run));
 
         // Aim at the largest size that free capacity, new nodes, quota and the workspace's limit allow.
         let free = gang::members_that_fit(&hosts);
@@ -327,7 +329,12 @@ impl PoolPlacement<'_, '_> {
         let count_nodes = |size: u32| size.saturating_sub(free).div_ceil(per_node.max(1));
         let for_min = if elastic.min == 1 { 1 } else { count_nodes(elastic.min) };
         let missing = count_nodes(target);
-        self.unplaced.elastic_nodes += u64::from(missing.saturating_sub(for_min));
+
+        // A run that starts before later nodes are ready decides then whether they are worth a restart.
+        let ready = now.after(self.pool.usual_boot_time());
+        if self.count_coming_nodes() == 0 || self.find_gathering_end(run).is_some_and(|end| ready <= end) {
+            self.unplaced.elastic_nodes += u64::from(missing.saturating_sub(for_min));
+        }
 
         if missing > 0 {
             self.keep_hosts(&hosts, target);

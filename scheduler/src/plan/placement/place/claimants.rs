@@ -33,9 +33,12 @@ impl PoolPlacement<'_, '_> {
         for (at, &claim) in claims.iter().enumerate() {
             let unserved = &claims[at..];
             let served = match self.find_start_places(claim, plan) {
-                Some(places) => self.start_claimant(claim, places, plan),
-                None if claim.stored.waits_for_nodes() => self.keep_new_nodes(unserved, plan),
-                None => self.keep_places(unserved, plan),
+                Some(places) if !self.waits_for_handover(claim, &places, plan) => {
+                    self.start_claimant(claim, places, plan)
+                }
+                _ if !claim.stored.waits_for_nodes() => self.keep_places(unserved, plan),
+                Some(places) => self.keep_until_handover(unserved, &places, plan),
+                None => self.keep_new_nodes(unserved, plan),
             };
             if served.is_none() {
                 self.refund_claim(claim);
@@ -51,18 +54,17 @@ impl PoolPlacement<'_, '_> {
         }
     }
 
-    /// Returns the places in which the run of `claim` starts in this pass, or `None` if it has to wait.
+    /// Returns the places of `claim` if they are free, or `None` if its run has to wait for them.
     fn find_start_places(&self, claim: LiveClaim<'_>, plan: &mut Plan) -> Option<Vec<Place>> {
         if claim.run.startable() == 0 {
             return None;
         }
 
-        let places = if claim.stored.waits_for_nodes() {
-            self.find_any_places(claim, plan)?
+        if claim.stored.waits_for_nodes() {
+            self.find_any_places(claim, plan)
         } else {
-            self.find_free_places(claim).or_else(|| self.find_substitute_places(claim))?
-        };
-        (!self.waits_for_handover(claim, &places, plan)).then_some(places)
+            self.find_free_places(claim).or_else(|| self.find_substitute_places(claim))
+        }
     }
 
     /// Returns whether the start in `places` needs quota or slots that the claim inherits from attempts which have not
@@ -212,6 +214,19 @@ impl PoolPlacement<'_, '_> {
         let from = claim.find_start(self.input.state, self.input.now).or(scenario.find_stops_end())?;
 
         self.reserve_for_claim(unserved, &places, 0, from, plan);
+        Some(())
+    }
+
+    /// Reserves the free `places` that new nodes have brought the first of the `unserved` claims, until the attempts that
+    /// hold its quota have ended.
+    fn keep_until_handover(
+        &mut self,
+        unserved: &[LiveClaim<'_>],
+        places: &[Place],
+        plan: &mut Plan,
+    ) -> Option<()> {
+        let from = self.to_scenario().ignore_quota().finish_stops().find_stops_end()?;
+        self.reserve_for_claim(unserved, places, 0, from, plan);
         Some(())
     }
 

@@ -187,7 +187,7 @@ impl PoolPlacement<'_, '_> {
             demand: &demand,
             who: self.find_eligibility(run, &demand),
             without: &self.without_labels(run, &demands.min),
-            growth: Some(self.growth),
+            growth: Some(self.count_reservable_nodes()),
             scenario: scenario.as_ref(),
         };
         let search = StartSearch::new(&self.timeline, self.view(), request);
