@@ -236,11 +236,7 @@ impl<'a> PlanningPass<'a> {
 
         let scaled = ScaledPool { id, pool, nodes, queues, elastic, growth: open, unkept };
         let requests = scaling::scale::scale(input, scaled, &unplaced, plan);
-        for gang in requests.iter().filter_map(|request| request.gang) {
-            pay_claim(view, gang, &[], growth, limit);
-            plan.proposed_claims.push(PlanCommand::ClaimStart { run: gang, pool: id, places: Vec::new() });
-        }
-        growth.quota_claims.update(view, &requests, plan);
+        propose_claims(view, &requests, growth, limit, plan);
         self.requests.extend(requests);
 
         // Backfill, preemption and the growth of other pools also depend on time, so plan again even if nothing happens.
@@ -255,6 +251,21 @@ fn keep_calendar(input: &PlanInput<'_>, index: &Index, id: PoolId, plan: &mut Pl
     let bookings = bookings::list_planned(input, id);
     bookings::enforce(input, &bookings, plan);
     bookings
+}
+
+/// Makes the claims that go with the `requests` of a pool known to the later pools, before any request is granted.
+fn propose_claims(
+    view: PoolInPass<'_>,
+    requests: &[NodeRequest],
+    growth: &mut Growth<'_>,
+    limit: &mut RunningLimit,
+    plan: &mut Plan,
+) {
+    for run in requests.iter().filter_map(|request| request.gang) {
+        pay_claim(view, run, &[], growth, limit);
+        plan.proposed_claims.push(PlanCommand::ClaimStart { run, pool: view.id, places: Vec::new() });
+    }
+    growth.quota_claims.update(view, requests, plan);
 }
 
 /// Takes the quota and the slots of a new claim on `places`, or on new nodes, from what the later pools may use.

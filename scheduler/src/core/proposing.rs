@@ -98,7 +98,7 @@ impl Core {
         let (mut commands, clients) = self.take_waiting();
         // The planner would mistake a jump of the wall clock for spent budget, so skip planning until an entry has
         // adjusted the ledger.
-        let is_clock_step = self.state.is_clock_step(self.cluster_now(), self.moment.wall);
+        let is_clock_step = self.state.lags_behind_clock(self.cluster_now(), self.moment.wall);
         if is_clock_step {
             self.mark_all_pools();
         } else {

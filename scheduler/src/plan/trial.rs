@@ -49,6 +49,8 @@ pub(super) struct RentalOutcome {
     pub(super) started: Vec<(RunId, u32)>,
     /// The number of new nodes on which nothing starts, and into which no elastic run will grow.
     pub(super) unused: u64,
+    /// The last starts, which the trial has not applied. That takes longer than to find them, and most trials end here.
+    pub(super) remaining: Vec<PlanCommand>,
 }
 
 /// Returns whether the runs of `pool` need quota or slots, which other pools may take too.
@@ -84,7 +86,7 @@ impl<'a> PlacementTrial<'a> {
         let requested =
             plan.requests.iter().map(|command| Command::Client { key: None, command: command.clone() });
         trial.apply_entry(planned.chain(requested).collect());
-        debug_assert!(trial.index.has_nodes_of(&trial.state), "the pass took capacity for no start");
+        debug_assert!(trial.index.has_nodes_of(&trial.state), "a start of {:?} is refused", plan.commands);
         trial
     }
 
@@ -189,15 +191,24 @@ impl<'a> PlacementTrial<'a> {
         self.elapsed = self.elapsed.max(self.state.pool(pool)?.usual_boot_time());
         self.rent(pool, count)?;
         self.delete_released_nodes(pool);
-        let started = self.settle(pool)?;
+        let (started, last) = self.place_until_rest(pool)?;
 
         let mut unused = &self.list_idle_nodes(pool) - &idle_before;
-        let elastic = self.index.list_running_elastic(pool);
-        if !unused.is_empty() && !elastic.is_empty() {
+        for place in last.list_starts().flat_map(|(_, places)| places) {
+            unused.remove(&place.node);
+        }
+
+        let mut remaining = last.commands;
+        let is_elastic =
+            |(id, _): &(RunId, u32)| self.state.run(*id).is_some_and(|run| run.elastic().is_some());
+        let may_grow = started.iter().any(is_elastic) || !self.index.list_running_elastic(pool).is_empty();
+        if !unused.is_empty() && may_grow {
+            self.apply(std::mem::take(&mut remaining));
+            let elastic = self.index.list_running_elastic(pool);
             unused =
                 self.place(pool, &elastic, None, |_, unplaced, _| &unused - &unplaced.kept_for_growth)?;
         }
-        Some(RentalOutcome { started, unused: unused.len() as u64 })
+        Some(RentalOutcome { started, unused: unused.len() as u64, remaining })
     }
 
     /// Returns the starts and stops of the next pass in `pool`. The trial stays as it was.
@@ -213,16 +224,23 @@ impl<'a> PlacementTrial<'a> {
     /// Starts the runs of `pool` that fit, and returns them in order, each with its number of places. Returns `None` if the
     /// pool does not come to rest.
     pub(super) fn settle(&mut self, pool: PoolId) -> Option<Vec<(RunId, u32)>> {
+        let (started, last) = self.place_until_rest(pool)?;
+        if !last.commands.is_empty() {
+            self.apply(last.commands);
+        }
+        Some(started)
+    }
+
+    /// Returns the starts like [`Self::settle`], and the last pass without applying it.
+    fn place_until_rest(&mut self, pool: PoolId) -> Option<(Vec<(RunId, u32)>, Plan)> {
         let mut started = Vec::new();
         for _ in 0..MAX_PASSES {
             let plan = self.place(pool, &[], None, |_, _, plan| plan)?;
             started.extend(plan.list_starts().map(|(run, places)| (run, places.len() as u32)));
-            if !plan.commands.is_empty() {
-                self.apply(plan.commands);
-            }
             if !plan.unfinished.contains(&pool) {
-                return Some(started);
+                return Some((started, plan));
             }
+            self.apply(plan.commands);
         }
         None
     }

@@ -96,6 +96,10 @@ impl RunQuotas {
         }
     }
 
+    pub(super) fn has_budget(&self) -> bool {
+        self.meters.iter().any(|meter| meter.has_budget())
+    }
+
     /// Returns whether no allowance is set.
     pub fn is_empty(&self) -> bool {
         self.meters.is_empty()

@@ -92,7 +92,8 @@ impl NaiveRunningLimit {
     }
 }
 
-fn is_losing_nodes(state: &State, pool: PoolId) -> bool {
+/// Returns whether a pool has nodes on their way out, on whose successors the scheduler may count.
+pub(crate) fn is_losing_nodes(state: &State, pool: PoolId) -> bool {
     let is_going = |node: &Node| matches!(node.phase, NodePhase::Draining { .. } | NodePhase::Leaving);
     state.nodes().any(|(_, node)| node.pool == pool && is_going(node))
 }

@@ -62,9 +62,7 @@ impl TinyCluster {
     /// Returns how many more members of `run` the workspace may run. Slots may be kept for a gang that has waited long.
     pub(super) fn count_free_slots(&self, run: usize, reading: RuleReading) -> i64 {
         let Some(max) = self.max_running else { return u32::MAX.into() };
-
-        // A child on a loan may have the slot of its waiting parent.
-        let own = self.units.iter().filter(|unit| unit.taken.is_none() || reading == RuleReading::Must);
+        let own = self.list_units_with_slots(reading);
         let running = own.map(|unit| unit.gpus().count() / self.job(unit.run).gpus_per_member);
 
         let is_overdue =
@@ -72,6 +70,11 @@ impl TinyCluster {
         let sizes = self.list_waiting().filter(is_overdue).map(|other| self.job(other).min_size);
         let kept = sizes.filter(|size| *size > 1 && reading == RuleReading::Must).max().unwrap_or(0);
         i64::from(max) - i64::from(running.sum::<u32>() + kept)
+    }
+
+    /// Lists the units that count as running. A child on a loan may have the slot of its waiting parent.
+    fn list_units_with_slots(&self, reading: RuleReading) -> impl Iterator<Item = &RunningUnit> {
+        self.units.iter().filter(move |unit| unit.taken.is_none() || reading == RuleReading::Must)
     }
 
     /// Returns whether `gpus` reach a node that takes one user at a time, and has a unit of another user than that of `run`.
@@ -155,13 +158,13 @@ impl TinyCluster {
                 job.measure(gpus & within) > 0 && self.count_occupied_after(run, gpus, within, selects) > max
             })
         };
-        let running = self.units.iter().filter(|unit| self.job(unit.run).user == job.user).count() as u32;
+        let running = self.list_units_with_slots(reading).filter(|unit| self.job(unit.run).user == job.user);
         let quota = &self.teams[job.team];
         quota.has_spent_budget()
             || exceeds_gpus(quota.limit, GpuSet::ALL, &|other| other.team == job.team)
             || exceeds_gpus(quota.a100_limit, GpuSet::ALL - self.v100s, &|other| other.team == job.team)
             || exceeds_gpus(self.user_quota.gpus, GpuSet::ALL, &|other| other.user == job.user)
-            || exceeds(self.user_quota.runs, running, 1)
+            || exceeds(self.user_quota.runs, running.count() as u32, 1)
             || (job.has_gpus()
                 && !self.is_guaranteed(run, gpus.count())
                 && self.takes_unlent_gpus(run, gpus, reading))

@@ -130,7 +130,13 @@ impl TinyCluster {
         };
         let is_of_other_owner = |team: usize| team != self.job(run).team && self.teams[team].guarantee > 0;
         let shape = |run: usize| (self.job(run).user, self.job(run).gpus_per_member, self.job(run).min_size);
-        let is_in_vain = ways.is_empty() && self.list_waiting().any(|rival| self.waits_for_service(rival));
+
+        // A run ahead whose start can come would explain the wait as well.
+        let rivals = self.list_waiting().filter(|rival| *rival != run && !self.is_surely_ahead(run, *rival));
+        let rivals = Vec::from_iter(rivals);
+        let is_in_vain = ways.is_empty()
+            && !rivals.is_empty()
+            && rivals.iter().all(|rival| self.waits_for_service(*rival));
         self.report(if is_in_vain { BreachKind::IdleInVain } else { BreachKind::CouldStart }, run)
             .with_if(
                 self.list_waiting().any(|rival| rival != run && shape(rival) == shape(run)),

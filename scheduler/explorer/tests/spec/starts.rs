@@ -95,11 +95,13 @@ impl TinyCluster {
         self
     }
 
-    /// A claim needs its quota and its slots when it is made, once the units that are stopping have ended.
+    /// A claim needs its quota and its slots when it is made: at once, or when the units that are stopping have ended.
     fn check_claim(&self, run: usize) -> Option<PropertyBreach> {
         let stopped = self.without(|unit| unit.notice.is_some());
-        let has_slots = i64::from(self.job(run).min_size) <= stopped.count_free_slots(run, RuleReading::May);
-        let is_paid = has_slots && !stopped.is_at_limit(run, RuleReading::May);
+        let is_paid = [self, &stopped].iter().any(|cluster| {
+            i64::from(self.job(run).min_size) <= cluster.count_free_slots(run, RuleReading::May)
+                && !cluster.is_at_limit(run, RuleReading::May)
+        });
         (!is_paid).then(|| self.report(BreachKind::IllegalStart, run).with(["claim"]))
     }
 
@@ -256,9 +258,16 @@ impl TinyCluster {
         })
     }
 
+    /// Returns whether a VM is on its way in or out. Forecasts leave it out, while a reservation may count on its successor.
+    fn is_replacing_vm(&self) -> bool {
+        let changing = self.leaving | (self.unready - self.unrented);
+        self.nodes.iter().any(|node| self.pools[node.pool].is_rented && node.gpus.overlaps(changing))
+    }
+
     /// Reservations assume true estimates, and there is none of when a stopping unit ends or a promised run starts.
     fn is_future_uncertain(&self, started: &[RunningUnit], before: &TinyCluster) -> bool {
         self.units.iter().any(|unit| unit.notice.is_some())
+            || self.is_replacing_vm()
             || self
                 .list_waiting()
                 .any(|run| self.runs[run].promise.is_some() || self.runs[run].claim.is_some())
@@ -324,9 +333,9 @@ impl TinyCluster {
             && access == PoolAccess::Fallback
             && self.now >= moved.queued + self.pools[0].fallback_after;
         // The entry's other decisions may come before or after the move.
-        let could_stay = [self, &after.with_move(run, moved.pool)]
-            .iter()
-            .all(|cluster| cluster.surely_suffices(&[], run, moved.job.min_size));
+        let could_stay = [self, &after.with_move(run, moved.pool)].iter().all(|cluster| {
+            !cluster.is_replacing_vm() && cluster.surely_suffices(&[], run, moved.job.min_size)
+        });
         if after.runs[run].pool != moved.job.home && (!is_due || could_stay) {
             return Some(self.report(BreachKind::ForbiddenMove, run).with_if(is_due, "could-stay"));
         }

@@ -69,7 +69,7 @@ impl QuotaClaims {
         self.charged.iter().filter(|(_, claim)| is_here(claim.pool)).map(|(_, claim)| claim.elements).sum()
     }
 
-    /// Brings the claims of a pool up to date with its starts and its `requests`, and ends those whose nodes have all come.
+    /// Takes a pool's starts off its claims, ends those whose nodes have all come, and proposes those of its `requests`.
     pub(crate) fn update(&mut self, view: PoolInPass<'_>, requests: &[NodeRequest], plan: &mut Plan) {
         let pool = view.id;
         if self.claims.values().any(|claim| claim.pool == pool) {
@@ -93,14 +93,11 @@ impl QuotaClaims {
             }
         }
 
-        if view.input.state.version() < version::PREPAID_CLAIMS {
-            return;
-        }
-        for NodeRequest { claimants, is_for_stops, .. } in requests {
-            let (since, is_for_stops) = (view.input.now, *is_for_stops);
-            for &(run, elements) in claimants {
-                self.claims.insert(run, QuotaClaim { pool, since, elements, is_for_stops });
-                plan.proposed_claims.push(PlanCommand::ClaimQuota { run, pool, elements, is_for_stops });
+        // A new claim binds only the rentals of later pools. A run that can start at once goes first.
+        if view.input.state.version() >= version::PREPAID_CLAIMS {
+            for &NodeRequest { ref claimants, is_for_stops, .. } in requests {
+                let claim = |&(run, elements)| PlanCommand::ClaimQuota { run, pool, elements, is_for_stops };
+                plan.proposed_claims.extend(claimants.iter().map(claim));
             }
         }
     }

@@ -4,7 +4,7 @@
 //! and which runs get the last of a quota. A node that is rented on such a count would idle, be released, and be rented again.
 
 use super::node_request::NodeRequest;
-use super::pool_growth::Growth;
+use super::pool_growth::{Growth, count_lost_nodes};
 use super::quota_claims;
 use super::scale::ScaledPool;
 use super::wanted_nodes::{NodeSupply, WantedNodes, count_wanted_nodes};
@@ -174,13 +174,14 @@ fn is_count_exact(view: PoolInPass<'_>, unplaced: &Unplaced<'_>, wanted: &Wanted
     // A distant run stays first, so no gang behind it gets to reserve the nodes that it leaves over. After a failure it counts
     // on no new node until one has come.
     let reserved: usize = unplaced.timeline.reservations().iter().map(|other| other.future_nodes).sum();
+    let lost = count_lost_nodes(view.input, (view.id, view.pool), view.nodes);
     let is_uncontested = match unplaced.distant {
         None => unplaced.gangs.is_empty(),
         Some(_) if state.has_failed(view.pool) => false,
         Some(distant) => {
             unplaced.gangs.first().is_none_or(|(_, first, _)| first.run() == distant)
                 && wanted.gangs.iter().all(|batch| !batch.is_granted)
-                && wanted.singles.min(growth) + reserved as u64 <= growth
+                && wanted.singles.min(growth) + reserved as u64 <= growth + lost
         }
     };
     is_uncontested
@@ -221,7 +222,7 @@ pub(crate) fn drop_outdated(
         let id = own[0].pool;
         let Some(pool) = must_exist(state.pool(id)) else { continue };
         let starts_elsewhere =
-            || plan.list_starts().any(|(run, _)| state.run(run).is_some_and(|run| run.pool != id));
+            || plan.decided_runs().into_iter().any(|run| state.run(run).is_some_and(|run| run.pool != id));
         let boots_elsewhere =
             || state.pools().any(|(other, _)| other != id && has_coming_nodes(index, other));
         if !is_limited(state, pool) || !(has_rivals || starts_elsewhere() || boots_elsewhere()) {
@@ -243,7 +244,8 @@ pub(crate) fn drop_outdated(
             }
             trial
         });
-        let Some(RentalOutcome { mut unused, .. }) = trial.try_rental(id, count) else { continue };
+        let Some(RentalOutcome { mut unused, remaining, .. }) = trial.try_rental(id, count) else { continue };
+        trial.apply(remaining);
         for request in own.iter_mut().rev() {
             let dropped = unused.min(request.unclaimed);
             request.nodes -= dropped;

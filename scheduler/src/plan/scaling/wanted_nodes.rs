@@ -148,6 +148,16 @@ pub(super) struct NodeSupply {
     pub(super) limit: RunningLimit,
 }
 
+impl NodeSupply {
+    /// Gives one of `gangs` its slots, `coming` nodes, and `requested` further ones.
+    fn take(&mut self, gangs: EqualGangs, coming: u64, requested: u64) {
+        self.coming -= coming;
+        self.open -= requested;
+        self.growth -= requested;
+        self.limit.take(gangs.first, gangs.members);
+    }
+}
+
 /// Returns the number of nodes that each gang needs beyond those that are free or booting.
 ///
 /// A gang requests nodes even beyond the free quota, since its own quota may be lent out. Such requests take nodes from
@@ -162,7 +172,6 @@ fn plan_gang_requests(
 ) -> Vec<GangBatch> {
     let PoolInPass { input, pool, .. } = view;
     let nodes = view.nodes.pool(view.id);
-    let booked = PoolTimeline::new(unplaced.timeline.bookings.clone());
     let mut gangs = unplaced.walk_gangs(input, pool);
 
     let mut batches = Vec::new();
@@ -194,7 +203,7 @@ fn plan_gang_requests(
 
         // Each of these gangs takes free places first, then nodes that are coming, and requests the rest.
         let members = u64::from(equal.members);
-        let mut free = count_free_places(view, unplaced, &booked, equal).saturating_sub(used);
+        let mut free = count_usable_places(view, unplaced, equal, used);
         let correction = corrections.find(equal);
         for _ in 0..equal.count.min(correction.max_gangs) {
             let on_empty_nodes = members.div_ceil(per_node);
@@ -210,10 +219,7 @@ fn plan_gang_requests(
                 && !is_withheld
                 && (is_granted || correction.extra_nodes == 0)
                 && equal.members <= supply.limit.of(input.state, equal.first);
-
-            // A gang that waits although enough is free is kept from that by a reservation, and takes nothing from later ones.
-            let has_reservation = unplaced.timeline.reservations().iter().any(|it| it.run == equal.first);
-            if !is_allowed || requests >= GANGS_PER_PASS || (missing == 0 && !has_reservation) {
+            if !is_allowed || requests >= GANGS_PER_PASS {
                 break;
             }
             requests += usize::from(requested > 0);
@@ -229,10 +235,7 @@ fn plan_gang_requests(
 
             used += members.min(free);
             free = free.saturating_sub(members);
-            supply.coming -= taken;
-            supply.open -= requested;
-            supply.growth -= requested;
-            supply.limit.take(equal.first, equal.members);
+            supply.take(equal, taken, requested);
             gangs.charge(equal.first);
         }
     }
@@ -250,22 +253,35 @@ fn count_places_on_new_node(view: PoolInPass<'_>, unplaced: &Unplaced<'_>, gangs
     }
 }
 
-/// Returns how many members of `gangs` can use the pool's free capacity. `booked` has the pool's bookings, but no
-/// reservations.
+/// Returns on how many free places `gangs` can count, once earlier gangs have taken the `used` ones.
+fn count_usable_places(view: PoolInPass<'_>, unplaced: &Unplaced<'_>, gangs: EqualGangs, used: u64) -> u64 {
+    let booked = PoolTimeline::new(unplaced.timeline.bookings.clone());
+    let free = count_free_places(view, unplaced, &booked, gangs).saturating_sub(used);
+
+    // A gang that waits although enough is free is kept from that by the reservation of another run.
+    let has_reservation = unplaced.timeline.reservations().iter().any(|other| other.run == gangs.first);
+    if free < gangs.members.into() || has_reservation {
+        return free;
+    }
+    free.min(count_free_places(view, unplaced, &unplaced.timeline, gangs))
+}
+
+/// Returns how many members of `gangs` can use the pool's free capacity beside the bookings and reservations of `timeline`.
 fn count_free_places(
     view: PoolInPass<'_>,
     unplaced: &Unplaced<'_>,
-    booked: &PoolTimeline,
+    timeline: &PoolTimeline,
     gangs: EqualGangs,
 ) -> u64 {
     let input = view.input;
     let EqualGangs { first, need, .. } = gangs;
     let mut hosts = view.nodes.pool(view.id).map(|nodes| nodes.hosts(&need)).unwrap_or_default();
 
-    if (!booked.bookings.is_empty() || input.state.separates_users(view.id))
+    let is_blank = timeline.bookings.is_empty() && timeline.reservations().is_empty();
+    if (!is_blank || input.state.separates_users(view.id))
         && let Some(demand) = must_exist(input.state.run(first)).map(Run::demand)
     {
-        hosts = booked.narrow_hosts(view, &Eligibility::new(first, &demand), &demand, &hosts);
+        hosts = timeline.narrow_hosts(view, &Eligibility::new(first, &demand), &demand, &hosts);
     }
     if let Some(constraints) = &unplaced.constraints {
         hosts = constraints.trim_hosts(first, need, hosts);

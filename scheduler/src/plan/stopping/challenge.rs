@@ -230,10 +230,12 @@ impl StopStage<'_> {
         let Some(queues) = self.queues.filter(|_| proposed > coming) else { return proposed };
 
         let mut trial = PlacementTrial::of_pool(input, queues, nodes, self.elastic, plan);
-        let outcome = trial.try_rental(pool, proposed - coming);
-        if outcome.is_none_or(|outcome| outcome.started.iter().any(|(run, _)| *run == id)) {
-            return proposed;
-        }
+        match trial.try_rental(pool, proposed - coming) {
+            Some(outcome) if outcome.started.iter().all(|(run, _)| *run != id) => {
+                trial.apply(outcome.remaining)
+            }
+            _ => return proposed,
+        };
 
         let mut used = BTreeSet::new();
         for command in trial.plan_stops(pool).commands {

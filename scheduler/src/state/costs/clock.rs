@@ -105,14 +105,26 @@ impl State {
             && !mutants::is(Mutant::BillClockSteps)
     }
 
+    /// Returns whether the wall clock has skipped so much time that bookings and budgets do not count it.
+    fn has_skipped_time(&self, now: Millis, wall: WallMicros) -> bool {
+        let step_millis = self.expected_wall(now).0.abs_diff(wall.0) / 1000;
+        self.has_reached(migration::CLOCK_STEPS) && step_millis > LONGEST_QUIET.0
+    }
+
+    /// Returns whether a plan for the times `now` and `wall` would misjudge money or a budget, until an entry has followed a
+    /// step of the wall clock.
+    pub(crate) fn lags_behind_clock(&self, now: Millis, wall: WallMicros) -> bool {
+        self.is_clock_step(now, wall)
+            || (self.has_skipped_time(now, wall) && (self.quota.has_budget() || self.run_quota.has_budget()))
+    }
+
     /// Brings bookings and budgets up to the times of an entry. Time that the wall clock has skipped does not count.
     pub(in crate::state) fn count_time_until(&mut self, now: Millis, wall: WallMicros) {
-        let expected = self.expected_wall(now);
-        let step_millis = expected.0.abs_diff(wall.0) / 1000;
-        if !self.has_reached(migration::CLOCK_STEPS) || step_millis <= LONGEST_QUIET.0 {
+        if !self.has_skipped_time(now, wall) {
             return self.count_booking_use(wall);
         }
 
+        let expected = self.expected_wall(now);
         self.count_booking_use(expected);
         let before = Now { time: self.now.max(now), wall: expected };
         self.quota.follow_clock_step(before, wall);

@@ -8,6 +8,7 @@ use crate::naive::constraints::is_constrained;
 use crate::naive::demand::NaiveDemand;
 use crate::naive::quota::over_quota;
 use crate::naive::restrictions::{has_unconfined_machine, is_restricted};
+use crate::naive::running::is_losing_nodes;
 use crate::naive::runs;
 use crate::naive::shares::find_person;
 use tidegate_scheduler::State;
@@ -187,6 +188,7 @@ pub(super) fn is_steady(at: &AppliedEntry<'_>, id: PoolId, pool: &Pool) -> bool 
         && pool.nodes >= pool.settings.max_instances
         && state.pool_drain(id).is_none()
         && !nodes().any(|node| node.is_coming())
+        && !is_losing_nodes(state, id)
         && attempts.all(|attempt| attempt.stopping.is_none() && attempt.until > at.after.now())
         && !state.claims().any(|(_, claim)| claim.pool == id)
         && !has_surplus(state, id, pool, at.after.moment())

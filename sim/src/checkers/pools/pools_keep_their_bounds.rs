@@ -201,6 +201,14 @@ fn is_wanted_elsewhere(state: &State, pool: &Pool) -> bool {
     pool.offer.is_some() && state.runs().iter().any(|(_, run)| waits(run))
 }
 
+/// Returns whether `requests` nodes are too many after a failure. A failed boot is followed by one node, and a refusal by one
+/// node or by the batch of one gang.
+fn exceeds_probe(state: &State, (id, pool): (PoolId, &Pool), requests: u32, is_one_gang: bool) -> bool {
+    let has_failed = pool.boot_failures > 0 || state.scarce().of(pool).is_some();
+    let boots = state.rentals().pool(id).is_none_or(|rented| rented.failed_boots == 0);
+    has_failed && requests > 1 && !(is_one_gang && boots)
+}
+
 /// Describes the wrong requests and releases of nodes in `commands`, assuming that the leader is not draining the
 /// cluster.
 fn judge(commands: &[Command], state: &State, context: &PassContext<'_>, wall: WallMicros) -> Vec<String> {
@@ -262,13 +270,10 @@ fn judge(commands: &[Command], state: &State, context: &PassContext<'_>, wall: W
             u64::from(requests) > missing + u64::from(at_limit)
         };
         let max = pool.settings.max_instances.saturating_sub(nodes.len() as u32);
-        // A failed boot is followed by one node, and a refusal by one node or one gang.
         let has_gang = !gangs.is_empty() || count_arrivals(commands, state, id, pool) > 1;
-        let boots = state.rentals().pool(id).is_none_or(|rented| rented.failed_boots == 0);
-        let probes = if has_gang && boots { batches } else { requests };
-        let failed = pool.boot_failures > 0 || state.scarce().of(pool).is_some();
         let is_closed = pool.deleting || state.pool_drain(id).is_some();
-        let alone = is_closed || state.retry_at(pool) > now || (failed && probes > 1);
+        let is_hasty = exceeds_probe(state, (id, pool), requests, has_gang && batches == 1);
+        let alone = is_closed || state.retry_at(pool) > now || is_hasty;
         // A gang requests nodes even without free quota, because lent quota may be reclaimed for it. So do the runs
         // behind it.
         let max = if gangs.is_empty() { max } else { u32::MAX };

@@ -209,9 +209,14 @@ impl PoolPlacement<'_, '_> {
         let claim = unserved[0];
 
         // The start may also wait for attempts on other nodes, which are stopping to free quota.
-        let scenario = self.to_scenario().ignore_quota().finish_stops();
-        let places = claim.find_places(&scenario)?;
+        let mut scenario = self.to_scenario().ignore_quota().finish_stops();
         let from = claim.find_start(self.input.state, self.input.now).or(scenario.find_stops_end())?;
+
+        // A run may not start just before a booking, although it may borrow from it by the time that the stops end.
+        let places = claim.find_places(&scenario).or_else(|| {
+            scenario.at = from;
+            claim.find_places(&scenario)
+        })?;
 
         self.reserve_for_claim(unserved, &places, 0, from, plan);
         Some(())
