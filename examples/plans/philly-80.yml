@@ -5,7 +5,7 @@
 name: default policy
 workload: {trace: philly.csv.gz}
 sizes: [{name: philly, family: gpu, cpus: 8, memory: 512Gi, gpus: 8}]
-pools: [{name: main, size: philly, paid: true, min_instances: 80, max_instances: 80}]
+pools: [{name: main, size: philly, paid: true, min_instances: 80, max_instances: 80, order: fair}]
 checkpoints: {interval: 30min, cost: 30s, restore: 1min}
 shake: 0s
 seeds: 1

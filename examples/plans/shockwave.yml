@@ -6,7 +6,7 @@
 name: default policy
 workload: {trace: shockwave_120.csv}
 sizes: [{name: node, family: gpu, cpus: 4, memory: 512Gi, gpus: 4}]
-pools: [{name: main, size: node, paid: true, min_instances: 8, max_instances: 8}]
+pools: [{name: main, size: node, paid: true, min_instances: 8, max_instances: 8, order: fair}]
 checkpoints: {interval: 30min, restore: 1min}
 shake: 0s
 seeds: 1

@@ -171,7 +171,8 @@ impl PlanPool {
             max_instances,
             idle: idle.unwrap_or(DEFAULT_IDLE_TIME * 1000),
             paid: fields.read("paid", Field::boolean)?.unwrap_or_default(),
-            order: sharing.order,
+            // As on a cluster, a pool that names no order shares between people.
+            order: fields.read("order", |_| Ok(sharing.order))?.unwrap_or(QueueOrder::People),
             policy: sharing.policy,
             options: sharing.options,
             market: PlanMarket::read(&fields)?,
