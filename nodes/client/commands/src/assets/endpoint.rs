@@ -276,8 +276,11 @@ impl InvokeArgs {
         if status >= 400 {
             buffer.clear();
             response.take(1 << 20).read_to_end(&mut buffer).map_err(broke)?;
-            let text =
+            let mut text =
                 format!("the model has answered with status {status}: {}", String::from_utf8_lossy(&buffer));
+            if status >= 500 {
+                text += &format!("\n`tidegate endpoint logs {}` shows what it printed", self.name);
+            }
             return Err(serde_json::from_slice::<Problem>(&buffer)
                 .map_or(CliError::Local(anyhow::anyhow!(text)), CliError::from));
         }
