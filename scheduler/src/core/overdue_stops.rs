@@ -5,7 +5,7 @@
 
 use super::Core;
 use crate::ids::{Fence, NodeId};
-use crate::message::{Phase, StopCause};
+use crate::message::{EVICTION_LEAD, Phase, StopCause};
 use crate::mutants::{self, Mutant};
 use crate::time::Millis;
 use std::collections::{BTreeMap, BTreeSet};
@@ -42,11 +42,12 @@ impl Core {
             if has_exited || !reported.contains_key(&attempt.node) || mutants::is(Mutant::TrustHeartbeats) {
                 continue;
             }
-            // A command may use all of an eviction's notice, after which the node is gone anyway.
+
+            // A command may use all of an eviction's notice. The node is usually gone by then, but a cloud may keep it.
+            let mut grace = self.state.run(attempt.slot.run).map_or(Millis(0), |run| run.grace);
             if attempt.stopping == Some(StopCause::Evicted) {
-                continue;
+                grace = grace.max(EVICTION_LEAD);
             }
-            let grace = self.state.run(attempt.slot.run).map_or(Millis(0), |run| run.grace);
             let from_now = now.after(grace).after(KILL_TIME);
             let deadline = deadlines.entry(fence).or_insert(from_now);
             if *deadline <= now {

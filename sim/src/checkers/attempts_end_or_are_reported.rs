@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use tidegate_scheduler::State;
 use tidegate_scheduler::ids::Fence;
+use tidegate_scheduler::message::{EVICTION_LEAD, StopCause};
 use tidegate_scheduler::time::Millis;
 
 /// The time beyond an attempt's grace period for which one leader may hear its node without reporting it.
@@ -31,7 +32,8 @@ impl AttemptsEndOrAreReported {
             }
             let since = earlier.get(&(term, *fence)).copied().unwrap_or(now);
             self.since.insert((term, *fence), since);
-            (now.since(since) > state.run(attempt.slot.run)?.grace.after(BOUND)).then(|| {
+            let notice = if attempt.stopping == Some(StopCause::Evicted) { EVICTION_LEAD } else { Millis(0) };
+            (now.since(since) > state.run(attempt.slot.run)?.grace.max(notice).after(BOUND)).then(|| {
                 format!("attempts end or are reported: {fence} has been stuck on {node} since {since}")
             })
         })
