@@ -265,6 +265,11 @@ impl Index {
         list_from(oldest).chain(list_from(RunId(oldest.0 + offset))).collect()
     }
 
+    /// Lists the pool of each elastic run that has members on nodes.
+    pub(crate) fn list_elastic_pools(&self) -> impl Iterator<Item = PoolId> {
+        self.running_elastic.iter().map(|(_, pool)| *pool)
+    }
+
     /// Lists the elastic runs that have members on the nodes of a pool, in the order of their submission.
     pub fn list_running_elastic(&self, pool: PoolId) -> Vec<RunId> {
         self.running_elastic.iter().filter(|(_, own)| **own == pool).map(|(run, _)| run).collect()

@@ -55,6 +55,7 @@ pub use crate::ids::DEFAULT_WORKSPACE;
 use crate::ids::{ControllerId, Fence, NodeId, PoolId, RequestKey, RunId, WorkspaceId};
 use crate::isolation::Isolation;
 use crate::job::{AttemptSettings, JobSettings};
+use crate::limits::agreed;
 use crate::machine::GPU_LABEL;
 use crate::mutants::{self, Mutant};
 use crate::page_map::PageMap;
@@ -343,6 +344,11 @@ impl State {
     /// Returns `true` if the last request of `pool` for a node failed, or a provider's shortage affects the pool.
     pub fn has_failed(&self, pool: &Pool) -> bool {
         pool.boot_failures > 0 || self.scarce.of(pool).is_some()
+    }
+
+    /// Returns whether `pool` has failed, and has not gone without a retry for long. An older failure says nothing about today.
+    pub(crate) fn has_just_failed(&self, pool: &Pool, now: Millis) -> bool {
+        self.has_failed(pool) && now < self.retry_at(pool).after(agreed::BOOT_RETRY_MAX)
     }
 
     /// Returns the shortages for which providers have refused VMs.

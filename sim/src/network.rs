@@ -152,6 +152,12 @@ impl SimulatedNetwork {
         self.blocks.stop(one, other).or(self.blocks.stop(other, one)).is_some()
     }
 
+    /// Returns whether the path between two hosts is so slow that heartbeats alone may fill its queue.
+    pub fn is_jammed(&self, one: SimulatedHost, other: SimulatedHost) -> bool {
+        self.quality.queue.is_some()
+            && [(one, other), (other, one)].iter().any(|path| self.slow.contains_key(path))
+    }
+
     fn draw_arrival(&mut self, now: Micros, from: SimulatedHost, to: SimulatedHost) -> Micros {
         let Quality { delay_min, delay_mean, .. } = self.quality;
         let mut delay = delay_min.0 + self.random.exponential(delay_mean.0);

@@ -245,8 +245,8 @@ impl SimulatedWorld {
     /// delayed copies of old responses can still keep it in office.
     fn reaches_majority(&self, leader: u64) -> bool {
         let is_reached = |voter: &&u64| {
-            **voter == leader
-                || !self.network.is_cut(SimulatedHost::Controller(leader), SimulatedHost::Controller(**voter))
+            let [from, to] = [leader, **voter].map(SimulatedHost::Controller);
+            from == to || !(self.network.is_cut(from, to) || self.network.is_jammed(from, to))
         };
         2 * self.members.voters.iter().filter(is_reached).count() > self.members.voters.len()
     }

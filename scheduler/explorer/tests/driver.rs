@@ -234,6 +234,7 @@ impl<'a> CaseDriver<'a> {
         self.drop_ended_bookings();
         self.report_completions();
         self.finish_provider_calls();
+        self.finish_boots();
         if !self.report_stops() {
             self.plan_until_quiet();
         }

@@ -18,7 +18,7 @@ use super::fork::IndexedFork;
 use super::gpu_blockers::{describe_mixed_models, find_gpu_outages};
 use super::isolation_blockers::find_isolation_blockers;
 use super::misfits::{
-    describe_named_machines, find_misfits, find_missing_tools, find_outdated_agents, list_required_labels,
+    describe_named_machines, find_misfits, find_missing_tools, find_outdated_agents, list_node_conditions,
 };
 use super::quota_blockers::{find_quota_blockers, list_suitable_nodes};
 use super::sharing_blockers::{
@@ -487,7 +487,7 @@ fn add_shortage(
             best_free: best.map(|free| format_free(&free, &demand.need.on(&free))),
             runs,
             others,
-            labels: list_required_labels(state, capacity.who.run),
+            labels: list_node_conditions(state, capacity.who.run),
             large_only: pool.sizes.as_ref().is_some_and(|sizes| !sizes.keys().all(is_large_enough)),
         });
     }

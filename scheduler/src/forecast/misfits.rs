@@ -178,9 +178,21 @@ pub(super) fn write_named(f: &mut fmt::Formatter<'_>, blocker: &Blocker) -> fmt:
 }
 
 /// Lists the node labels that the run `id` requires, each formatted as `name: value`.
-pub(super) fn list_required_labels(state: &State, id: RunId) -> Vec<String> {
+fn list_required_labels(state: &State, id: RunId) -> Vec<String> {
     let required = state.settings(id).map(|settings| &settings.require);
     required.into_iter().flatten().map(|(name, value)| format!("{name}: {value}")).collect()
+}
+
+/// Lists what narrows the nodes of its pool for the run `id`: its labels, and its partition unless that is the whole pool.
+pub(super) fn list_node_conditions(state: &State, id: RunId) -> Vec<String> {
+    let is_part = |name: &&str| {
+        let options = state.run(id).map(|run| state.pool_options(run.pool));
+        options.is_some_and(|options| options.partitions.get(*name).is_some_and(|it| !it.machines.is_empty()))
+    };
+    let partition = state.settings(id).and_then(|settings| settings.find_partition()).filter(is_part);
+    let mut conditions = list_required_labels(state, id);
+    conditions.extend(partition.map(|name| format!("partition: {name}")));
+    conditions
 }
 
 /// Returns a `Blocker::TooLarge` if no machine of `pool` can hold `run`. That happens if the run was submitted before

@@ -151,7 +151,7 @@ fn find_vm_limit(state: &State, pool: &PoolSettings, nodes: u64) -> Option<Strin
             && key.workspace.as_ref().is_none_or(|workspace| *workspace == pool.workspace)
             && (key.team.is_none() || key.team == pool.team)
     });
-    let limit = keys.filter_map(|key| state.quota().allowance(&key)?.most()).min()?;
+    let limit = keys.filter_map(|key| state.quota().find_ceiling(&key)).min()?;
 
     let needed = nodes * u64::from(pool.size.capacity.vcpu);
     if needed <= limit {

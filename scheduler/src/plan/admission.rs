@@ -111,13 +111,8 @@ pub fn no_room(
             |of: PoolId| state.pool(of).is_some_and(|holder| holder.account().keys().contains(key));
         kept_vcpu.iter().filter(|(of, _)| is_charged(**of)).map(|(_, vcpu)| *vcpu).sum()
     };
-    let is_allowed = account.keys().iter().all(|key| {
-        let max = quota.allowance(key).and_then(|allowance| allowance.most());
-        max.is_none_or(|max| max >= kept_in(key) + more_vcpu)
-    });
-
-    // A parent account's quota is at least the sum of its teams' quotas, so more may be available than its own
-    // allowance shows.
-    let is_short = !is_allowed && quota.available(&account, state.moment()) < more_vcpu as i64;
+    let is_too_low =
+        |key: &QuotaKey| quota.find_ceiling(key).is_some_and(|max| max < kept_in(key) + more_vcpu);
+    let is_short = account.keys().iter().any(is_too_low);
     is_short.then(|| LackOfRoom::Quota { pool: name.clone(), vcpu })
 }

@@ -70,6 +70,19 @@ pub(super) fn enforce(input: &PlanInput<'_>, bookings: &[PlannedBooking], plan: 
     }
 }
 
+/// Returns whether a borrower of `parts` is stopping for the booking. A gang may be stopping for another booking, whose holder
+/// has claimed a part of this one as a borrower, and a claim ends only by a takeover.
+fn has_recall(state: &State, stored: &StoredBooking, parts: &BTreeMap<NodeId, BookedPart>) -> bool {
+    let has_stop = parts.iter().any(|(node, part)| {
+        let mut attempts = state.attempts_on(*node);
+        attempts
+            .any(|(_, attempt)| attempt.stopping == Some(StopCause::Booked) && part.overlaps(attempt.devices))
+    });
+    let of_borrowers = state.claims().filter(|(run, _)| !state.is_booking_holder(*run, &stored.booking));
+    let mut claimed = of_borrowers.flat_map(|(_, claim)| &claim.places);
+    has_stop && !claimed.any(|place| parts.get(&place.node).is_some_and(|part| part.overlaps(place.devices)))
+}
+
 impl PlannedBooking {
     /// Converts `stored` for a pass. Returns `None` if its last window has ended.
     fn new(input: &PlanInput<'_>, stored: &Arc<StoredBooking>) -> Option<PlannedBooking> {
@@ -79,14 +92,8 @@ impl PlannedBooking {
         );
         let is_active = periods.first()?.contains(&input.now);
 
-        // A recall is under way while a borrower is stopping for the booking.
         let parts = input.state.list_booked_parts(stored);
-        let is_recalled = is_active
-            && parts.iter().any(|(node, part)| {
-                input.state.attempts_on(*node).any(|(_, attempt)| {
-                    attempt.stopping == Some(StopCause::Booked) && part.overlaps(attempt.devices)
-                })
-            });
+        let is_recalled = is_active && has_recall(input.state, stored, &parts);
 
         Some(PlannedBooking {
             stored: Arc::clone(stored),

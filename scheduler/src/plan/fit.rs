@@ -5,6 +5,7 @@ use super::placement::constraints::list_charges;
 use super::placement::eligibility::Eligibility;
 use super::placement::gang;
 use super::placement::node_timeline::Window;
+use super::placement::timeline::PoolInPass;
 use super::scenario::{PoolScenario, PromisedQuota};
 use crate::command::Place;
 use crate::demand::Demand;
@@ -141,15 +142,27 @@ impl PoolScenario<'_> {
         if who.is_started {
             holding.running = 0;
         }
+
+        // Only its place tells whether a fraction takes a further GPU, and so the quota that is kept for another run.
+        if self.constraints.is_some_and(|pool| pool.may_share_device(demand.need)) {
+            return self.count_allowed(&self.quota, who.run, &[holding]) > 0;
+        }
         self.admits(who.run, demand, &[holding])
     }
 
     /// Returns whether quota may allow `demand` on nodes that do not exist yet, where a fraction shares no GPU with its accounts.
-    pub(super) fn has_quota_on_new_nodes(&self, who: &Eligibility, demand: &Demand) -> bool {
-        let holding =
-            self.view.input.state.find_holding(who.run, self.view.pool, demand.need, demand.members, None);
-        self.quota.is_empty()
-            || self.admits(who.run, demand, &[Holding { needs_empty_devices: true, ..holding }])
+    pub(crate) fn has_quota_on_new_nodes(&self, who: &Eligibility, demand: &Demand) -> bool {
+        if self.quota.is_empty() {
+            return true;
+        }
+
+        // A budget may run out while the nodes boot.
+        let PoolInPass { input, pool, .. } = self.view;
+        let holding = input.state.find_holding(who.run, pool, demand.need, demand.members, None);
+        let holdings = [Holding { needs_empty_devices: true, ..holding }];
+        let ready = input.after(pool.usual_boot_time()).moment();
+        self.admits(who.run, demand, &holdings)
+            && self.quota.count_allowed(&input.state.find_subject(who.run, pool), &holdings, ready) > 0
     }
 
     /// Returns whether quota allows the run `who` to start in `places`.

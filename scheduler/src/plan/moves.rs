@@ -102,8 +102,10 @@ pub(super) fn decide(
     deadlines::keep_deadlines(&mut moves, plan);
     fallback::move_guests(&mut moves, plan);
 
-    // A move loses no work, so it goes first. The next pass knows which stops are still needed.
+    // A move loses no work and takes its quota at once, so it goes first. The next pass knows which stops and which rentals
+    // are still needed.
     if moves.has_moved() {
         plan.withdraw_stops();
+        plan.withdraw_rentals(|pool| moves.may_outdate_rentals(pool));
     }
 }

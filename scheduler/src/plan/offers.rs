@@ -45,7 +45,8 @@ pub(super) fn add_related_pools<'a>(
     let mut pools = Cow::Borrowed(dirty);
     let mut workspaces = BTreeSet::new();
     if !touched.is_empty() && input.drain == DrainMode::No {
-        for (id, _) in index.queues() {
+        // A pool without a queue may keep nodes for an elastic run.
+        for id in index.queues().map(|(id, _)| id).chain(index.list_elastic_pools()) {
             if let Some(workspace) = find_workspace(id).filter(|workspace| touched.contains(workspace)) {
                 pools.to_mut().insert(id);
                 workspaces.insert(workspace);

@@ -197,6 +197,20 @@ impl Plan {
         }
     }
 
+    /// Leaves the rentals of the pools that `is_outdated` selects to the next pass, with the claims that go with them.
+    pub(super) fn withdraw_rentals(&mut self, is_outdated: impl Fn(PoolId) -> bool) {
+        let mut pools = self.list_renting_pools();
+        pools.retain(|pool| is_outdated(*pool));
+        self.commands.retain(|command| match command {
+            PlanCommand::RequestNode { pool }
+            | PlanCommand::RequestNodes { pool, .. }
+            | PlanCommand::ClaimQuota { pool, .. } => !pools.contains(pool),
+            PlanCommand::ClaimStart { pool, places, .. } => !(places.is_empty() && pools.contains(pool)),
+            _ => true,
+        });
+        self.unfinished.extend(pools);
+    }
+
     pub(super) fn request_nodes(&mut self, pool: PoolId, count: u64) {
         self.commands.push(match count {
             1 => PlanCommand::RequestNode { pool },

@@ -47,8 +47,10 @@ pub(super) struct PlacementTrial<'a> {
 pub(super) struct RentalOutcome {
     /// The run and the number of places of each start.
     pub(super) started: Vec<(RunId, u32)>,
-    /// The number of new nodes on which nothing starts, and into which no elastic run will grow.
+    /// The number of new nodes that no start needs, and into which no elastic run will grow.
     pub(super) unused: u64,
+    /// How many further new nodes the starts may only have preferred: to an older one that stays idle, or to spread out.
+    dispensable: u64,
     /// The last starts, which the trial has not applied. That takes longer than to find them, and most trials end here.
     pub(super) remaining: Vec<PlanCommand>,
 }
@@ -185,6 +187,26 @@ impl<'a> PlacementTrial<'a> {
     /// Rents `count` nodes for `pool`, and starts its runs. Returns `None` if the trial cannot tell what happens, as with
     /// more starts than a few passes make.
     pub(super) fn try_rental(&mut self, pool: PoolId, count: u64) -> Option<RentalOutcome> {
+        let before = (count > 1).then(|| self.clone());
+        let mut outcome = self.rent_and_start(pool, count)?;
+        let Some(before) = before else { return Some(outcome) };
+
+        // A start may take a new node that it does not need, so try with fewer.
+        let used = count.saturating_sub(outcome.unused);
+        let mut spared = outcome.dispensable.min(used.saturating_sub(1));
+        while spared > 0
+            && before
+                .clone()
+                .rent_and_start(pool, used - spared)
+                .is_none_or(|it| it.started != outcome.started)
+        {
+            spared /= 2;
+        }
+        outcome.unused += spared;
+        Some(outcome)
+    }
+
+    fn rent_and_start(&mut self, pool: PoolId, count: u64) -> Option<RentalOutcome> {
         let idle_before = self.list_idle_nodes(pool);
 
         // By the end of a boot, a run may no longer end before a reservation or a booking, and another may be overdue.
@@ -193,22 +215,27 @@ impl<'a> PlacementTrial<'a> {
         self.delete_released_nodes(pool);
         let (started, last) = self.place_until_rest(pool)?;
 
-        let mut unused = &self.list_idle_nodes(pool) - &idle_before;
+        let mut idle = self.list_idle_nodes(pool);
         for place in last.list_starts().flat_map(|(_, places)| places) {
-            unused.remove(&place.node);
+            idle.remove(&place.node);
         }
 
         let mut remaining = last.commands;
         let is_elastic =
             |(id, _): &(RunId, u32)| self.state.run(*id).is_some_and(|run| run.elastic().is_some());
         let may_grow = started.iter().any(is_elastic) || !self.index.list_running_elastic(pool).is_empty();
-        if !unused.is_empty() && may_grow {
+        if !idle.is_subset(&idle_before) && may_grow {
             self.apply(std::mem::take(&mut remaining));
             let elastic = self.index.list_running_elastic(pool);
-            unused =
-                self.place(pool, &elastic, None, |_, unplaced, _| &unused - &unplaced.kept_for_growth)?;
+            idle = self.place(pool, &elastic, None, |_, unplaced, _| &idle - &unplaced.kept_for_growth)?;
         }
-        Some(RentalOutcome { started, unused: unused.len() as u64, remaining })
+
+        // The starts alone do not show whether fewer nodes would leave an elastic run less.
+        let unused = idle.difference(&idle_before).count() as u64;
+        let spread = started.iter().filter(|(id, _)| self.state.wants_distinct_nodes(*id));
+        let spread: u64 = spread.map(|(_, places)| u64::from(*places) - 1).sum();
+        let dispensable = if may_grow { 0 } else { idle.len() as u64 - unused + spread };
+        Some(RentalOutcome { started, unused, dispensable, remaining })
     }
 
     /// Returns the starts and stops of the next pass in `pool`. The trial stays as it was.

@@ -297,8 +297,22 @@ impl Quota {
 
     /// Returns `true` if `account` could have `vcpu` vCPUs if no other account had any.
     pub fn could_ever(&self, account: &Account, vcpu: u64) -> bool {
-        let max = |key: &QuotaKey| self.allowance(key).and_then(|allowance| allowance.most());
-        account.keys().iter().filter_map(max).all(|max| max >= vcpu)
+        account.keys().iter().filter_map(|key| self.find_ceiling(key)).all(|max| max >= vcpu)
+    }
+
+    /// Returns the number of vCPUs that `key` may have at most, if that is limited. A workspace owns at least what its teams
+    /// own together.
+    pub fn find_ceiling(&self, key: &QuotaKey) -> Option<u64> {
+        let allowance = self.allowance(key)?;
+        let mut of_teams: u64 = 0;
+        if let (Some(workspace), None) = (&key.workspace, &key.team) {
+            for (scope, branch) in self.trees.get(&split_key(key).0)?.branches() {
+                if matches!(scope, Scope::Team(parent, _) if parent == workspace) {
+                    of_teams = of_teams.saturating_add(branch.allowance.map_or(0, |team| team.nominal));
+                }
+            }
+        }
+        Some(allowance.most()?.saturating_add(of_teams.saturating_sub(allowance.nominal)))
     }
 
     /// Returns all accounts whose quota blocks a grant of `vcpu` vCPUs to `account`, each with the reason.

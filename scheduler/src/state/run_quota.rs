@@ -96,7 +96,7 @@ impl RunQuotas {
         }
     }
 
-    pub(super) fn has_budget(&self) -> bool {
+    pub(crate) fn has_budget(&self) -> bool {
         self.meters.iter().any(|meter| meter.has_budget())
     }
 

@@ -5,7 +5,6 @@ use tidegate_scheduler::State;
 use tidegate_scheduler::ids::PoolId;
 use tidegate_scheduler::message::StopCause;
 use tidegate_scheduler::plan::growth::find_gathering_time;
-use tidegate_scheduler::state::elements::{ElementState, Tries};
 use tidegate_scheduler::state::pools::Pool;
 use tidegate_scheduler::state::runs::{Attempt, Run};
 use tidegate_scheduler::time::Millis;
@@ -21,11 +20,10 @@ pub(crate) fn list_elastic(state: &State, pool: PoolId) -> impl Iterator<Item = 
     runs.filter(move |run| run.pool == pool && run.ended.is_none() && run.elastic().is_some())
 }
 
-/// Returns whether a run may be postponing its first start until the nodes that were rented for it are ready.
+/// Returns whether a run may be postponing its start until the nodes that were rented for it are ready.
 pub(crate) fn may_gather(state: &State, run: &Run) -> bool {
     run.elastic().is_some()
         && startable(run) > 0
-        && run.elements.state(0) == Some(ElementState::Waiting(Tries::default()))
         && !state.machines().has_pool(run.pool)
         && state.nodes().any(|(_, node)| node.pool == run.pool && node.is_coming())
 }

@@ -139,22 +139,47 @@ impl CaseDriver<'_> {
         self.finish_provider_calls();
     }
 
-    /// Reports the VMs that are ready or gone by now.
+    /// Reports the VMs that are gone by now, and those that need no time to boot.
     pub(super) fn finish_provider_calls(&mut self) {
         let now = self.cluster.now;
         for node in 0..self.rentals.len() {
-            let Some((rental, id)) = self.rentals[node].as_mut().zip(self.node_ids[node]) else { continue };
+            let Some((rental, id)) = self.rentals[node].zip(self.node_ids[node]) else { continue };
             match rental.phase {
-                RentalPhase::Booting { until } if until <= now => {
-                    rental.phase = RentalPhase::Idle { since: now };
-                    self.note_confinement(node);
-                    self.boot(node, id);
+                RentalPhase::Booting { .. }
+                    if self.cluster.pools[self.cluster.nodes[node].pool].boot_time == 0 =>
+                {
+                    self.finish_boot(node, id)
                 }
                 RentalPhase::Deleting { until } if until <= now => self.delete(node, id),
                 _ => {}
             }
         }
         self.mark_unready_nodes();
+    }
+
+    /// Reports the VMs whose boot is over. As in a cloud, they come one by one, and the scheduler plans in between.
+    pub(super) fn finish_boots(&mut self) {
+        while let Some((node, id)) = self.find_booted() {
+            self.finish_boot(node, id);
+            if self.find_booted().is_some() {
+                self.plan_until_quiet();
+            }
+        }
+    }
+
+    fn find_booted(&self) -> Option<(usize, NodeId)> {
+        (0..self.rentals.len()).find_map(|node| match self.rentals[node]?.phase {
+            RentalPhase::Booting { until } if until <= self.cluster.now => Some((node, self.node_ids[node]?)),
+            _ => None,
+        })
+    }
+
+    fn finish_boot(&mut self, node: usize, id: NodeId) {
+        if let Some(rental) = &mut self.rentals[node] {
+            rental.phase = RentalPhase::Idle { since: self.cluster.now };
+        }
+        self.note_confinement(node);
+        self.boot(node, id);
     }
 
     /// The scheduler expects a new VM to confine runs like the other VMs of its pool, and the first one to confine them.

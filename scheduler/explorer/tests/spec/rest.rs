@@ -111,11 +111,14 @@ impl TinyCluster {
     }
 
     /// Returns whether `run` can still start by `ways` once the VMs that it needs for `gpus` are ready. By then a budget may
-    /// have run out, a booking may be too near, or a gang may keep the slots.
+    /// have run out, a booking may be too near, or a gang may keep the slots or collect the GPUs.
     fn outlasts_boot(&self, run: usize, ways: &[GivingWay<'_>], gpus: GpuSet) -> bool {
         let mut later = self.clone();
         later.spend_until(self.now + self.find_boot_delay(run, gpus));
-        !later.list_outcomes(ways, run, self.job(run).min_size, RuleReading::Must).is_empty()
+        let outcomes = later.list_outcomes(ways, run, self.job(run).min_size, RuleReading::Must);
+        outcomes
+            .iter()
+            .any(|outcome| later.rate_start(run, outcome.gpus, &outcome.cluster) == StartEffect::Harmless)
     }
 
     fn report_chance(&self, run: usize, ways: &[GivingWay<'_>], gpus: GpuSet) -> PropertyBreach {

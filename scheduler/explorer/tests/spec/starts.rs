@@ -167,7 +167,8 @@ impl TinyCluster {
                     self.list_waiting().filter(|other| *other != run && self.runs[*other].pool == pool);
                 rivals.all(|other| {
                     let TinyRun { queued, job, .. } = self.runs[other];
-                    let is_latecomer = queued > since && job.band == self.job(run).band;
+                    let is_latecomer =
+                        queued > since && job.band == self.job(run).band && !self.have_same_share(run, other);
                     self.is_surely_ahead(run, other)
                         || (is_latecomer && self.is_ahead_given(run, other, true))
                 })
@@ -233,8 +234,9 @@ impl TinyCluster {
         };
         let may_pass = |unit: &RunningUnit| is_exempt(unit) || before.may_go_ahead_of(first, unit);
         let undisturbed = self.undo_starts(&is_new, &|unit| must_wait(unit.run) && !may_pass(unit));
-        let (reserved, _) = undisturbed.forecast(first, RuleReading::Must)?;
-        let is_delayed = self.forecast(first, RuleReading::May).is_none_or(|(start, _)| start > reserved);
+        let (reserved, gpus) = undisturbed.forecast(first, RuleReading::Must)?;
+        let expected = reserved.max(self.now + self.find_boot_delay(first, gpus));
+        let is_delayed = self.forecast(first, RuleReading::May).is_none_or(|(start, _)| start > expected);
         let later = || started.iter().map(|unit| unit.run).filter(|run| must_wait(*run));
         // Outside its bookings, a holder at its limit holds up only its own user's runs.
         let may_be_passed = later().all(|run| self.job(run).user != self.job(first).user)
@@ -332,10 +334,11 @@ impl TinyCluster {
         let is_due = moved.job.home == 0
             && access == PoolAccess::Fallback
             && self.now >= moved.queued + self.pools[0].fallback_after;
-        // The entry's other decisions may come before or after the move.
-        let could_stay = [self, &after.with_move(run, moved.pool)].iter().all(|cluster| {
-            !cluster.is_replacing_vm() && cluster.surely_suffices(&[], run, moved.job.min_size)
-        });
+        // The entry's other decisions may come before or after the move, and a budget may run out during a boot.
+        let could_stay =
+            [self, &after.with_move(run, moved.pool), &self.after_boot(run)].iter().all(|cluster| {
+                !cluster.is_replacing_vm() && cluster.surely_suffices(&[], run, moved.job.min_size)
+            });
         if after.runs[run].pool != moved.job.home && (!is_due || could_stay) {
             return Some(self.report(BreachKind::ForbiddenMove, run).with_if(is_due, "could-stay"));
         }

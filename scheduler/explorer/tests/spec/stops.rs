@@ -314,11 +314,20 @@ impl TinyCluster {
             })
     }
 
+    /// Returns the cluster once a further VM for `run` could be ready. A budget may have run out by then.
+    pub(super) fn after_boot(&self, run: usize) -> TinyCluster {
+        let mut later = self.clone();
+        later.spend_until(self.now + self.find_boot_delay(run, self.gpus_of_pool(self.runs[run].pool)));
+        later
+    }
+
     /// Returns whether one of the victims could be spared, or could shrink instead of being stopped, as a fact.
     fn find_needless_victim(&self, ways: &[GivingWay<'_>], run: usize, size: u32) -> Option<&'static str> {
         ways.iter().enumerate().find_map(|(position, victim)| {
             let others = [&ways[..position], &ways[position + 1..]].concat();
-            if self.surely_suffices(&others, run, size) {
+            if self.surely_suffices(&others, run, size)
+                && self.after_boot(run).surely_suffices(&others, run, size)
+            {
                 return Some("could-spare");
             }
             let mut milder = self.list_ways(victim.unit, run, size, RuleReading::Must);

@@ -13,6 +13,7 @@ use crate::plan::placement::timeline::{PoolInPass, PoolTimeline};
 use crate::plan::placement::unplaced::Unplaced;
 use crate::plan::queue::queue_walk::QueueWalk;
 use crate::plan::scaling::pool_growth::{Growth, count_lost_nodes, is_served_by_new_nodes};
+use crate::plan::scaling::scale::must_probe;
 use crate::plan::scenario::PoolScenario;
 use crate::resources::Tier;
 use crate::state::pools::Pool;
@@ -56,11 +57,13 @@ impl Overflow {
         let PoolInPass { input, id, pool, nodes } = view;
         let queue = unplaced.queue?;
 
-        // Single runs stay while the pool gets nodes. Those may not be enough for a gang, and do not help a run at a limit.
+        // Single runs stay while the pool gets nodes. Those may not be enough for a gang, do not help a run at a limit, and may
+        // come after the end of a budget.
+        let has_budget = || input.state.run_quota().has_budget();
         let may_fall_back = !pool.settings.policy.fallbacks.is_empty()
             && (unplaced.has_limited
                 || unplaced.first_gang.is_some()
-                || (!unplaced.is_empty() && !gets_nodes(input, (id, pool), nodes, growth)));
+                || (!unplaced.is_empty() && (has_budget() || !gets_nodes(input, (id, pool), nodes, growth))));
         let leaving = match unplaced.head {
             _ if !may_fall_back => LeavingRuns::None,
             Some((head, _)) if !waits_for_nodes(input, head, nodes, growth) => LeavingRuns::All,
@@ -264,8 +267,9 @@ impl<'a, 'm> Mover<'a, 'm> {
             }
 
             // A trial boots only the nodes that are requested. A gang asks for its own after a probe or a pause.
-            let asks_later =
-                run.gang_at() > self.input.now || self.plan.kept.iter().any(|kept| kept.run == id);
+            let is_probing = state.pool(run.pool).is_some_and(|pool| must_probe(state, run.pool, pool));
+            let asks_later = run.gang_at() > self.input.now
+                || (is_probing && self.plan.kept.iter().any(|kept| kept.run == id));
             if run.members() > 1 && asks_later && self.waits_for_nodes(id) {
                 continue;
             }

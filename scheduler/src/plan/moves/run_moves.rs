@@ -4,7 +4,6 @@ use crate::command::{Place, PlanCommand};
 use crate::demand::Demand;
 use crate::ids::{PoolId, RunId};
 use crate::index::Index;
-use crate::limits::agreed;
 use crate::mutants::{self, Mutant};
 use crate::plan::offers::PRICE_FACTOR;
 use crate::plan::pass::{Plan, PlanInput};
@@ -13,7 +12,7 @@ use crate::plan::quota::kept_quota::KeptQuota;
 use crate::plan::scaling::node_count::elements_per_node;
 use crate::plan::scaling::pool_growth::Growth;
 use crate::plan::scaling::scale::{count_probe_nodes, must_probe};
-use crate::plan::trial::{PlacementTrial, has_coming_nodes};
+use crate::plan::trial::{PlacementTrial, has_coming_nodes, is_limited};
 use crate::policy::Topology;
 use crate::resources::Tier;
 use crate::state::State;
@@ -66,7 +65,7 @@ pub(crate) fn keep_permitted_pools<'a>(
     let price = |pool: &Pool| pool.settings.size.hourly_price_micros;
     let cheapest =
         permitted.iter().map(|(_, pool)| price(pool)).filter(|price| *price > 0).min().unwrap_or(0);
-    permitted.retain(|(to, pool)| price(pool) <= PRICE_FACTOR * cheapest || is_fallback(*to));
+    permitted.retain(|(to, pool)| price(pool) <= cheapest.saturating_mul(PRICE_FACTOR) || is_fallback(*to));
     permitted
 }
 
@@ -164,6 +163,8 @@ pub(super) struct RunMoves<'a> {
     trial: Option<PlacementTrial<'a>>,
     /// The pools whose nodes the trial has booted, and whose own runs it has started.
     settled: BTreeSet<PoolId>,
+    /// The pools in which a moved run waits for a new node.
+    renting: BTreeSet<PoolId>,
     has_moved: bool,
 }
 
@@ -187,12 +188,20 @@ impl<'a> RunMoves<'a> {
         }
 
         let growth = Growth::of(input);
-        let settled = BTreeSet::new();
-        RunMoves { input, index, growth, decided, vm_quota, trial: None, settled, has_moved: false }
+        let (settled, renting) = Default::default();
+        RunMoves { input, index, growth, decided, vm_quota, trial: None, settled, renting, has_moved: false }
     }
 
     pub(super) fn has_moved(&self) -> bool {
         self.has_moved
+    }
+
+    /// Returns whether the moves may have taken the quota or the slots of the runs for which the pool `id` rents. The rentals
+    /// of a serverless queue go with moves of their own.
+    pub(super) fn may_outdate_rentals(&self, id: PoolId) -> bool {
+        let state = self.input.state;
+        !self.renting.contains(&id)
+            && state.pool(id).is_some_and(|pool| pool.offer.is_none() && is_limited(state, pool))
     }
 
     /// Returns the trial, in which the runs of `pool` have taken what they can of its present and coming nodes.
@@ -257,6 +266,7 @@ impl<'a> RunMoves<'a> {
                     continue;
                 }
                 places.clear();
+                self.renting.insert(to);
             }
 
             // The move, its nodes and its claim are one entry, so nothing can come between them.
@@ -389,7 +399,7 @@ impl<'a> RunMoves<'a> {
 
         // Avoid a pool that has failed recently. Long after the failure, let a run probe the pool, which may have no runs of
         // its own to do so.
-        if state.has_failed(pool) && now < state.retry_at(pool).after(agreed::BOOT_RETRY_MAX) {
+        if state.has_just_failed(pool, now) {
             return 0;
         }
 

@@ -2,7 +2,6 @@
 
 use crate::ids::{OfferId, PoolId, RunId, WorkspaceId};
 use crate::index::{Nodes, PoolNodes};
-use crate::limits::agreed;
 use crate::plan::pass::PlanInput;
 use crate::plan::scaling::scale::must_probe;
 use crate::resources::{Resources, Tier, VmSize};
@@ -187,9 +186,7 @@ impl<'a> Market<'a> {
 
     /// Returns whether the provider has refused or lost a VM of `offer` so recently that any other offer goes first.
     pub(crate) fn is_distrusted(&self, offer: &OfferView<'_>) -> bool {
-        let state = self.input.state;
-        state.has_failed(&offer.pool)
-            && self.input.now < state.retry_at(&offer.pool).after(agreed::BOOT_RETRY_MAX)
+        self.input.state.has_just_failed(&offer.pool, self.input.now)
     }
 
     /// Returns how many VMs of `offer` may be requested now, for a run that would end at `end`.

@@ -153,9 +153,12 @@ impl<'a> PoolConstraints<'a> {
     /// Returns whether quota depends on where a run with `need` starts, or can get tighter when another run ends. Only a
     /// scenario then tells whether it allows a start.
     pub(crate) fn is_intricate(&self, need: Need) -> bool {
-        self.find_kinds(need).is_some()
-            || self.quota.may_withhold()
-            || (self.limits_devices && is_fraction(&to_part(need)))
+        self.find_kinds(need).is_some() || self.quota.may_withhold() || self.may_share_device(need)
+    }
+
+    /// Returns whether a run with `need` takes less quota on a GPU that its accounts hold already.
+    pub(crate) fn may_share_device(&self, need: Need) -> bool {
+        self.limits_devices && is_fraction(&to_part(need))
     }
 
     pub(crate) fn add_promise(&mut self, promise: QuotaPromise<'a>) {

@@ -43,6 +43,12 @@ impl PoolInPass<'_> {
         self.nodes.pool(self.id).into_iter().flat_map(PoolNodes::free).map(|(_, node)| node).collect()
     }
 
+    /// Returns whether the provider has failed lately. A prompt retry that is still under way has not disproved that.
+    pub(crate) fn has_just_failed(&self) -> bool {
+        let retry = self.nodes.pool(self.id).and_then(|nodes| nodes.coming().next());
+        self.input.state.has_just_failed(self.pool, retry.map_or(self.input.now, |(requested, _)| requested))
+    }
+
     /// Returns the resources that an element with `need` takes on `node`.
     pub(crate) fn find_resources(&self, need: &Need, node: NodeId) -> Resources {
         if self.pool.is_unequal()
@@ -297,6 +303,15 @@ impl PoolTimeline {
             }
             let hold = ReservedHold { reservation: position, hold: Hold { from, to, amount } };
             self.holds.entry(node).get_or_insert_default().push(hold);
+        }
+    }
+
+    /// Frees what is reserved for `run`, which has started.
+    pub(crate) fn lift(&mut self, run: RunId) {
+        for node in Vec::from_iter(self.holds.keys()) {
+            if let Some(holds) = self.holds.entry(node) {
+                holds.retain(|hold| self.reservations[hold.reservation].run != run);
+            }
         }
     }
 

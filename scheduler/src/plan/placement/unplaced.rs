@@ -74,6 +74,8 @@ pub(crate) struct Unplaced<'a> {
     pub(crate) scattered: Option<ScatteredGang>,
     /// Whether any run was tried and did not fit.
     pub(crate) has_blocked: bool,
+    /// Whether an elastic run that may fit waits for the nodes that are coming.
+    pub(crate) has_gathering: bool,
     /// Whether quota has kept any run from being tried.
     pub(crate) has_limited: bool,
     /// In a pool without backfill, the run that no other may pass, and whether it is within its team's guarantee.

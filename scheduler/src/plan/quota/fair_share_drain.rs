@@ -17,6 +17,7 @@ use crate::plan::scaling::node_request::NodeRequest;
 use crate::plan::scaling::scale::min_nodes;
 use crate::plan::stopping::victims::cooldown_ends;
 use crate::resources::Tier;
+use crate::state::State;
 use crate::state::pools::Pool;
 use crate::state::quota::{Account, Level, Now, Quota, Standing};
 use crate::time::Millis;
@@ -141,6 +142,24 @@ impl FairShareDrain {
     }
 }
 
+/// Lists the pools that rent nodes for a run which counts on their other nodes too. The new ones would idle if those left.
+fn list_gathering_pools(state: &State, plan: &Plan) -> BTreeSet<PoolId> {
+    let is_gang = |run| state.run(run).is_some_and(|run| run.members() > 1);
+    let mut pools = BTreeSet::new();
+    for (run, claim) in state.claims() {
+        pools.extend((claim.waits_for_nodes() && is_gang(run)).then_some(claim.pool));
+    }
+    for (_, claim) in state.quota_claims() {
+        pools.extend(claim.is_for_stops.then_some(claim.pool));
+    }
+    for command in &plan.commands {
+        if let PlanCommand::ClaimStart { run, pool, places } = command {
+            pools.extend((places.is_empty() && is_gang(*run)).then_some(*pool));
+        }
+    }
+    pools
+}
+
 /// Returns the pools of a quota group that can spare nodes.
 fn find_donors(
     input: &PlanInput<'_>,
@@ -155,8 +174,9 @@ fn find_donors(
         *gone.entry(node.pool).or_default() += u32::from(node.serves());
     }
 
+    let gathering = list_gathering_pools(input.state, plan);
     let mut donors = BinaryHeap::new();
-    for (id, pool) in input.state.pools() {
+    for (id, pool) in input.state.pools().filter(|(id, _)| !gathering.contains(id)) {
         let is_in_group = pool.settings.region == *region
             && pool.settings.tier == *tier
             && family.as_ref().is_none_or(|family| *family == pool.settings.size.family);

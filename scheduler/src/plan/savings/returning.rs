@@ -169,7 +169,7 @@ impl<'a> Returns<'a> {
 
         let cheapest = pools.first().map_or(0, |(_, pool)| price(pool));
         let max = state.settings(unit.id).and_then(|settings| settings.price_bound.max).unwrap_or(u64::MAX);
-        pools.retain(|(_, pool)| price(pool) <= max.min(cheapest * PRICE_FACTOR));
+        pools.retain(|(_, pool)| price(pool) <= max.min(cheapest.saturating_mul(PRICE_FACTOR)));
         pools
     }
 

@@ -1,6 +1,6 @@
 //! Computes how many more nodes each pool can get, and whether they would serve a run.
 
-use super::node_count::elements_per_node;
+use super::node_count::{elements_per_node, free_after};
 use super::quota_claims::QuotaClaims;
 use crate::command::Place;
 use crate::demand::Demand;
@@ -9,6 +9,7 @@ use crate::index::{Index, Nodes};
 use crate::plan::assertions::must_exist;
 use crate::plan::pass::PlanInput;
 use crate::plan::placement::eligibility::Eligibility;
+use crate::plan::placement::timeline::{PoolInPass, Reservation, ReservationKind};
 use crate::plan::quota::kept_quota::KeptQuota;
 use crate::plan::scenario::PoolScenario;
 use crate::state::nodes::{Draining, Node, NodePhase};
@@ -90,6 +91,21 @@ pub(crate) fn count_lost_nodes(input: &PlanInput<'_>, (id, pool): (PoolId, &Pool
     lost.saturating_sub(pool.nodes.saturating_sub(pool.settings.max_instances).into())
 }
 
+/// Counts the new nodes that are reserved for runs ahead of `id`, and on which its `demand` neither ends in time nor fits beside.
+fn count_reserved_nodes(scenario: &PoolScenario<'_>, id: RunId, demand: &Demand) -> u64 {
+    let PoolInPass { input, pool, .. } = scenario.view;
+    let capacity = pool.capacity();
+    let end = input.now.after(pool.usual_boot_time()).after(demand.time);
+    let is_in_the_way = |other: &&Reservation| {
+        let beside = input.state.run(other.run).map(|run| free_after(capacity, &run.need.on(capacity), 1));
+        other.kind == ReservationKind::Queue
+            && end > other.from
+            && beside.is_some_and(|beside| !beside.fits(&demand.need.on(capacity)))
+    };
+    let ahead = scenario.timeline.reservations().iter().take_while(|other| other.run != id);
+    ahead.filter(is_in_the_way).map(|other| other.future_nodes as u64).sum()
+}
+
 /// Returns whether the nodes that are on their way, and the `growth` nodes that the pool could request, make room for a
 /// waiting run. It then needs neither a victim nor a fallback.
 pub(crate) fn is_served_by_new_nodes(
@@ -101,6 +117,7 @@ pub(crate) fn is_served_by_new_nodes(
     let view = scenario.view;
     let supply =
         growth.saturating_add(view.nodes.pool(view.id).map_or(0, |nodes| nodes.coming().len() as u64));
+    let supply = supply.saturating_sub(count_reserved_nodes(scenario, who.run, demand));
     let new = supply.saturating_mul(elements_per_node(view.pool.capacity(), &demand.need).into());
     let missing = u64::from(demand.members).saturating_sub(new);
     let count_places = |node| u64::from(scenario.count_places(who, demand, node, &[]));

@@ -56,7 +56,10 @@ impl QuotaClaims {
             ledger.refund(&subject, &holdings, input.moment());
         }
 
-        let others = self.claims.iter().filter(|(_, claim)| claim.pool != pool);
+        // A claim that goes with stops counts on the quota of its victims, which must not cost another claim its own.
+        let has_own = self.claims.values().any(|claim| claim.pool == pool && !claim.is_for_stops);
+        let others =
+            self.claims.iter().filter(|(_, claim)| claim.pool != pool && !(has_own && claim.is_for_stops));
         self.charged = others.map(|(id, claim)| (*id, *claim)).collect();
         for (subject, holdings) in self.charged.iter().filter_map(find_charge) {
             ledger.charge_claim(&subject, &holdings, input.moment());

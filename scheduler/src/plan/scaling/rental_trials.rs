@@ -8,7 +8,8 @@ use super::pool_growth::{Growth, count_lost_nodes};
 use super::quota_claims;
 use super::scale::ScaledPool;
 use super::wanted_nodes::{NodeSupply, WantedNodes, count_wanted_nodes};
-use crate::ids::RunId;
+use crate::command::PlanCommand;
+use crate::ids::{PoolId, RunId};
 use crate::index::Index;
 use crate::plan::assertions::must_exist;
 use crate::plan::pass::{Plan, PlanInput};
@@ -32,6 +33,9 @@ pub(super) struct GangBatch {
     pub(super) is_granted: bool,
     /// Whether the gang counts on free places of existing nodes.
     pub(super) may_need_more: bool,
+    /// `false` if the gang would fit now, but for the reservation of another run. A claim would go ahead of that, and leave
+    /// the new nodes idle.
+    pub(super) may_claim: bool,
     /// The gang that the trial has started.
     pub(super) claimant: Option<RunId>,
 }
@@ -99,7 +103,14 @@ pub(super) fn choose_rentals(
     let mut base = None;
     loop {
         let mut wanted = count_wanted_nodes(view, unplaced, supply, below_min, &corrections, plan);
-        let has_rental = wanted.gangs.iter().any(|batch| batch.nodes > 0 && batch.is_tried(input.state));
+        let mut fork = || {
+            base.get_or_insert_with(|| PlacementTrial::of_pool(input, queues, nodes, elastic, plan)).clone()
+        };
+        if supply.coming > 0 && has_tried_rental(input.state, &wanted.gangs) {
+            drop_served_gangs(input.state, fork(), id, &mut wanted.gangs);
+        }
+
+        let has_rental = has_tried_rental(input.state, &wanted.gangs);
         let for_gangs: u64 =
             wanted.gangs.iter().filter(|batch| batch.is_granted).map(|batch| batch.nodes).sum();
         let for_singles = wanted.singles.min(growth.saturating_sub(for_gangs));
@@ -111,8 +122,8 @@ pub(super) fn choose_rentals(
         }
 
         // If the trial cannot tell, the counts stand.
-        let mut trial =
-            base.get_or_insert_with(|| PlacementTrial::of_pool(input, queues, nodes, elastic, plan)).clone();
+        let mut trial = fork();
+        restore_pin(input.state, &mut trial, id, &wanted.gangs);
 
         // The nodes that are coming are ready first, and only a gang's claim makes runs wait for the new ones.
         let mut started = Vec::new();
@@ -143,6 +154,47 @@ pub(super) fn choose_rentals(
         if unused > wanted.elastic {
             corrections.max_singles = for_singles.saturating_sub(unused - wanted.elastic);
         }
+    }
+}
+
+fn has_tried_rental(state: &State, batches: &[GangBatch]) -> bool {
+    batches.iter().any(|batch| batch.nodes > 0 && batch.is_tried(state))
+}
+
+/// Takes their nodes from the gangs of `batches` that start on those which are coming already, and so would not wait for more.
+fn drop_served_gangs(state: &State, mut trial: PlacementTrial<'_>, pool: PoolId, batches: &mut [GangBatch]) {
+    restore_pin(state, &mut trial, pool, batches);
+    trial.boot_nodes(pool);
+    let mut started = list_unclaimed(state, &trial.settle(pool).unwrap_or_default());
+    for equal in batches.chunk_by_mut(|one, other| one.gangs.first == other.gangs.first) {
+        let served = take_equal(state, &mut started, equal[0].gangs).len();
+        for batch in equal.iter_mut().take(served).filter(|batch| batch.is_tried(state)) {
+            batch.nodes = 0;
+        }
+    }
+}
+
+/// Lists the runs that have `started`, except for those whose nodes were rented in an earlier pass.
+fn list_unclaimed(state: &State, started: &[(RunId, u32)]) -> Vec<RunId> {
+    let runs = started.iter().map(|(id, _)| *id);
+    runs.filter(|id| state.claim(*id).is_none_or(|claim| !claim.waits_for_nodes())).collect()
+}
+
+/// Removes the runs with the need and the size of `gangs` from `runs`, and returns them.
+fn take_equal(state: &State, runs: &mut Vec<RunId>, gangs: EqualGangs) -> Vec<RunId> {
+    let is_equal = |id: &mut RunId| {
+        state.run(*id).is_some_and(|run| run.need == gangs.need && run.members() == gangs.members)
+    };
+    runs.extract_if(.., is_equal).collect()
+}
+
+/// Takes back the pin that this pass has given to one of the gangs of `batches`, as it will once that has its claim.
+fn restore_pin(state: &State, trial: &mut PlacementTrial<'_>, pool: PoolId, batches: &[GangBatch]) {
+    let pinned = trial.state().pinned_run(pool);
+    let gets_claim =
+        |batch: &GangBatch| Some(batch.gangs.first) == pinned && batch.nodes > 0 && batch.is_tried(state);
+    if pinned != state.pinned_run(pool) && batches.iter().any(gets_claim) {
+        trial.apply(vec![PlanCommand::Pin { pool, run: state.pinned_run(pool) }]);
     }
 }
 
@@ -177,7 +229,7 @@ fn is_count_exact(view: PoolInPass<'_>, unplaced: &Unplaced<'_>, wanted: &Wanted
     let lost = count_lost_nodes(view.input, (view.id, view.pool), view.nodes);
     let is_uncontested = match unplaced.distant {
         None => unplaced.gangs.is_empty(),
-        Some(_) if state.has_failed(view.pool) => false,
+        Some(_) if view.has_just_failed() => false,
         Some(distant) => {
             unplaced.gangs.first().is_none_or(|(_, first, _)| first.run() == distant)
                 && wanted.gangs.iter().all(|batch| !batch.is_granted)
@@ -185,6 +237,8 @@ fn is_count_exact(view: PoolInPass<'_>, unplaced: &Unplaced<'_>, wanted: &Wanted
         }
     };
     is_uncontested
+        && !unplaced.has_gathering
+        && unplaced.list_rented_gangs().next().is_none()
         && unplaced.head.is_none()
         && unplaced.constraints.is_none()
         && unplaced.timeline.bookings.is_empty()
@@ -263,19 +317,14 @@ fn assign_gangs(
     corrections: &mut RentalCorrections,
 ) -> bool {
     let state = input.state;
-    let mut started = Vec::from_iter(started.iter().map(|(id, _)| *id));
-    started.retain(|id| state.claim(*id).is_none_or(|claim| !claim.waits_for_nodes()));
+    let mut started = list_unclaimed(state, started);
 
     // A gang that pauses after a partial supply has no right to new nodes, so the claim of a later one goes ahead of it.
     let is_pausing = |id: &mut RunId| state.run(*id).is_some_and(|run| run.gang_at() > input.now);
     let mut passed = started.extract_if(.., is_pausing).count();
     let mut is_confirmed = true;
     for equal in batches.chunk_by_mut(|one, other| one.gangs.first == other.gangs.first) {
-        let EqualGangs { need, members, .. } = equal[0].gangs;
-        let is_equal =
-            |id: &mut RunId| state.run(*id).is_some_and(|run| run.need == need && run.members() == members);
-        let gangs = Vec::from_iter(started.extract_if(.., is_equal));
-
+        let gangs = take_equal(state, &mut started, equal[0].gangs);
         for (at, batch) in equal.iter_mut().enumerate().filter(|(_, batch)| batch.is_tried(state)) {
             match gangs.get(at) {
                 Some(gang) => batch.claimant = state.claim(*gang).is_none().then_some(*gang),

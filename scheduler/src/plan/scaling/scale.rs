@@ -316,7 +316,10 @@ fn list_requests(
 ) -> Vec<NodeRequest> {
     let mut requests = Vec::new();
     for batch in wanted.gangs {
-        requests.push(NodeRequest { gang: batch.claimant, ..request(batch.nodes, batch.nodes) });
+        requests.push(NodeRequest {
+            gang: batch.claimant.filter(|_| batch.may_claim),
+            ..request(batch.nodes, batch.nodes)
+        });
     }
     if wanted.singles > 0 {
         let claimants = Vec::from_iter(wanted.claimants);

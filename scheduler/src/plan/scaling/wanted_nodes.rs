@@ -203,7 +203,7 @@ fn plan_gang_requests(
 
         // Each of these gangs takes free places first, then nodes that are coming, and requests the rest.
         let members = u64::from(equal.members);
-        let mut free = count_usable_places(view, unplaced, equal, used);
+        let (mut free, may_claim) = count_usable_places(view, unplaced, equal, used);
         let correction = corrections.find(equal);
         for _ in 0..equal.count.min(correction.max_gangs) {
             let on_empty_nodes = members.div_ceil(per_node);
@@ -224,7 +224,14 @@ fn plan_gang_requests(
             }
             requests += usize::from(requested > 0);
             let (nodes, may_need_more) = (requested, missing < on_empty_nodes);
-            batches.push(GangBatch { gangs: equal, nodes, is_granted, may_need_more, claimant: None });
+            batches.push(GangBatch {
+                gangs: equal,
+                nodes,
+                is_granted,
+                may_need_more,
+                may_claim,
+                claimant: None,
+            });
 
             // A batch beyond the current quota may be refused, so it takes nothing from later gangs.
             if !is_granted {
@@ -253,17 +260,24 @@ fn count_places_on_new_node(view: PoolInPass<'_>, unplaced: &Unplaced<'_>, gangs
     }
 }
 
-/// Returns on how many free places `gangs` can count, once earlier gangs have taken the `used` ones.
-fn count_usable_places(view: PoolInPass<'_>, unplaced: &Unplaced<'_>, gangs: EqualGangs, used: u64) -> u64 {
+/// Returns on how many free places `gangs` can count, once earlier gangs have taken the `used` ones, and whether they
+/// [may claim](GangBatch::may_claim) their start.
+fn count_usable_places(
+    view: PoolInPass<'_>,
+    unplaced: &Unplaced<'_>,
+    gangs: EqualGangs,
+    used: u64,
+) -> (u64, bool) {
     let booked = PoolTimeline::new(unplaced.timeline.bookings.clone());
     let free = count_free_places(view, unplaced, &booked, gangs).saturating_sub(used);
 
     // A gang that waits although enough is free is kept from that by the reservation of another run.
     let has_reservation = unplaced.timeline.reservations().iter().any(|other| other.run == gangs.first);
     if free < gangs.members.into() || has_reservation {
-        return free;
+        return (free, true);
     }
-    free.min(count_free_places(view, unplaced, &unplaced.timeline, gangs))
+    let unreserved = free.min(count_free_places(view, unplaced, &unplaced.timeline, gangs));
+    (unreserved, unreserved >= gangs.members.into())
 }
 
 /// Returns how many members of `gangs` can use the pool's free capacity beside the bookings and reservations of `timeline`.

@@ -8,6 +8,7 @@ use super::solve::StopRefusal;
 use super::victims::{NODES_CONSIDERED, StopUnit};
 use crate::command::{Place, PlanCommand, Rearrangement, StopRule};
 use crate::ids::{NodeId, RunId};
+use crate::isolation::Isolation;
 use crate::plan::pass::Plan;
 use crate::plan::placement::eligibility::Eligibility;
 use crate::plan::placement::gang;
@@ -183,8 +184,8 @@ impl StopStage<'_> {
     ) -> Option<u64> {
         let PoolInPass { input, pool, .. } = self.view;
         let Challenger { id, run, demand, .. } = *challenger;
-        let new_nodes = self.open + self.view.nodes.pool(self.view.id)?.coming().len() as u64;
-        if new_nodes == 0 {
+        let new_nodes = self.open + self.count_unclaimed_coming();
+        if new_nodes == 0 || self.view.nodes.pool(self.view.id).is_none() {
             return None;
         }
 
@@ -220,13 +221,18 @@ impl StopStage<'_> {
         }
     }
 
+    /// Counts the nodes that are on their way, and on which no gang's claim counts.
+    fn count_unclaimed_coming(&self) -> u64 {
+        let coming = self.view.nodes.pool(self.view.id).map_or(0, |nodes| nodes.coming().len());
+        let claimed = self.unplaced.list_rented_gangs().map(|(_, claim)| claim.future_nodes);
+        coming.saturating_sub(claimed.sum()) as u64
+    }
+
     /// Returns on how many of the `proposed` new nodes the run `id` starts, after the stops that a pass makes once they are
     /// ready. The solver may find that its victims' places will do.
     pub(super) fn count_used_nodes(&self, id: RunId, proposed: u64, plan: &Plan) -> u64 {
         let PoolInPass { input, id: pool, nodes, .. } = self.view;
-        let coming = nodes.pool(pool).map_or(0, |nodes| nodes.coming().len() as u64);
-        let claimed = self.unplaced.list_rented_gangs().map(|(_, claim)| claim.future_nodes as u64);
-        let coming = coming.saturating_sub(claimed.sum());
+        let coming = self.count_unclaimed_coming();
         let Some(queues) = self.queues.filter(|_| proposed > coming) else { return proposed };
 
         let mut trial = PlacementTrial::of_pool(input, queues, nodes, self.elastic, plan);
@@ -280,8 +286,13 @@ fn count_members_without_room(
         return None;
     }
 
-    // Free places count even if the run may not use them, since it could not use those of further nodes either.
-    let hosts = base.view.nodes.pool(base.view.id)?.hosts(&demand.need);
+    // Free places count even if the run may not use them, since it could not use those of further nodes either. Only another
+    // user is no obstacle there.
+    let state = base.view.input.state;
+    let mut hosts = base.view.nodes.pool(base.view.id)?.hosts(&demand.need);
+    hosts.retain(|(node, _)| {
+        state.isolation(*node) != Isolation::OneUser || refunded.count_places(who, demand, *node, &[]) > 0
+    });
     let missing = demand.members.saturating_sub(gang::members_that_fit(&hosts));
     (missing > 0).then_some(missing)
 }

@@ -56,6 +56,23 @@ fn lending_and_borrowing_match_the_worked_example() {
 }
 
 #[test]
+fn a_workspace_could_ever_have_what_its_teams_own_beyond_its_own_limit() {
+    let mut quota = Quota::default();
+    quota.set(&key(Some("A"), None), Some(Allowance::limited(6)), NOW);
+    quota.set(&key(Some("A"), Some("nlp")), Some(nominal(16)), NOW);
+    for team in [None, Some("nlp")] {
+        let account = account("A", team);
+        for vcpu in 1..20 {
+            assert_eq!(
+                quota.could_ever(&account, vcpu),
+                quota.room(&account, vcpu, NOW) > 0,
+                "{team:?} {vcpu}"
+            );
+        }
+    }
+}
+
+#[test]
 fn accounts_that_block_a_grant_are_reported() {
     let mut quota = worked_example();
     quota.grant(&account("B", None), 14, NOW);

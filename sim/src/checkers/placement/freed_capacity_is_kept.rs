@@ -189,13 +189,15 @@ impl PreemptionPromise {
 }
 
 /// Returns whether an attempt that is stopping still holds a GPU that `run` has claimed, or a node of that claim that takes
-/// one user. A claim also counts on the attempts that were stopped before it, and on other nodes its run starts only
-/// in its turn.
+/// one user, or on which an earlier claim keeps what is free. A claim also counts on the attempts that were stopped before
+/// it, and on other nodes its run starts only in its turn.
 fn is_claimed_gpu_held(state: &State, run: RunId) -> bool {
     let mut stopping = state.attempts().filter(|(_, attempt)| attempt.stopping.is_some());
     state.claim(run).is_some_and(|claim| {
         stopping.any(|(_, attempt)| {
-            let holds_node = state.isolation(attempt.node) == Isolation::OneUser;
+            let earlier = state.claims().filter(|(_, other)| other.since < claim.since);
+            let holds_node = state.isolation(attempt.node) == Isolation::OneUser
+                || earlier.flat_map(|(_, other)| &other.places).any(|place| place.node == attempt.node);
             let mut on_node = claim.places.iter().filter(|place| place.node == attempt.node);
             on_node.any(|place| holds_node || !place.devices.intersection(attempt.devices).is_empty())
         })

@@ -38,7 +38,7 @@ fn is_in_proportion(state: &State, id: RunId, run: &Run, pool: &Pool) -> bool {
     if let Some((_, cheapest)) = find_cheapest(state, id, Tier::Dedicated) {
         // A run may lodge on the spare CPUs of other sizes, but those are never rented for it.
         let is_own_offer = pool.offer.as_ref().is_some_and(|held| state.list_offers(id).contains(&held.id));
-        return is_own_offer && price(pool) <= 2 * cheapest.size.hourly_price_micros;
+        return is_own_offer && price(pool) <= cheapest.size.hourly_price_micros.saturating_mul(2);
     }
 
     let Some(from) = state.pool(run.pool) else { return false };
@@ -47,7 +47,7 @@ fn is_in_proportion(state: &State, id: RunId, run: &Run, pool: &Pool) -> bool {
         other.settings.tier == Tier::Dedicated && other.capacity().fits(from.capacity()) && price(other) > 0
     });
     pool.capacity().gpu_milli <= 2 * home.capacity().gpu_milli
-        && others.all(|other| price(pool) <= 2 * price(other))
+        && others.all(|other| price(pool) <= price(other).saturating_mul(2))
 }
 
 /// Returns `true` if `pool` is a dedicated pool that could take `run`: no run waits for it, and it can request a node

@@ -1,5 +1,6 @@
 //! S2: checks that a fresh planner with the same state makes the same decisions as the leader.
 
+use crate::checkers::overdue::is_clock_step;
 use crate::checkers::{AppliedEntry, Checker};
 use crate::coverage::Coverage;
 use crate::naive::elastic::count_missing_members;
@@ -48,6 +49,17 @@ fn shares_run_quota(state: &State, id: PoolId) -> bool {
 fn is_quota_contested(state: &State, fresh: &plan::Plan) -> bool {
     let mut of_vms = state.pools().filter(|(id, _)| !state.machines().has_pool(*id));
     !fresh.holds.is_empty() || of_vms.any(|(id, _)| count_missing_members(state, id) > 0)
+}
+
+/// Returns whether `command` moves a run, and the `request` for nodes is either due with that move or is put off by it.
+fn decides_on(command: &PlanCommand, request: &PlanCommand, state: &State) -> bool {
+    let Some(id) = find_pool(request, state) else { return false };
+    let is_limited = state.pool(id).is_some_and(|pool| state.run_quota().covers(&pool.settings));
+    match command {
+        PlanCommand::Move { pool, .. } => *pool == id || is_limited,
+        PlanCommand::SwitchPartition { .. } => is_limited,
+        _ => false,
+    }
 }
 
 /// When a decision must be made.
@@ -111,8 +123,8 @@ impl Checker for PlanIsRepeatable {
         };
         let decided: Vec<PlanCommand> = at.commands.iter().filter_map(planned).collect();
         // An entry without decisions has nothing to compare, and sampling such entries is enough to find overdue
-        // decisions.
-        if decided.is_empty() && at.after.now() < self.last.after(INTERVAL) {
+        // decisions. No plan is valid until an entry has followed a step of the clock.
+        if decided.is_empty() && (at.after.now() < self.last.after(INTERVAL) || is_clock_step(at)) {
             return;
         }
         // Replan all pools, to detect a pool that the leader forgot to mark as dirty.
@@ -131,13 +143,10 @@ impl Checker for PlanIsRepeatable {
         let is_request = |plan: &PlanCommand| {
             matches!(plan, PlanCommand::RequestNode { .. } | PlanCommand::RequestNodes { .. })
         };
-        // The nodes for a run that moves are due with that move.
-        let is_for_move = |plan: &PlanCommand| {
-            let moves_there = |other: &PlanCommand| matches!(other, PlanCommand::Move { pool, .. } if Some(*pool) == find_pool(plan, state));
-            decided.iter().chain(&fresh.commands).any(moves_there)
-        };
         let is_due = |plan: &PlanCommand| {
-            let may_be_late = is_request(plan) && (is_quota_contested(state, &fresh) || is_for_move(plan));
+            let may_be_late = is_request(plan)
+                && (is_quota_contested(state, &fresh)
+                    || decided.iter().chain(&fresh.commands).any(|other| decides_on(other, plan, state)));
             due(plan) == DecisionDeadline::Now && !may_be_late
         };
         let all = |commands: &[PlanCommand]| {

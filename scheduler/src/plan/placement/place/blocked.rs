@@ -7,6 +7,7 @@ use crate::ids::{NodeId, RunId};
 use crate::index::Rank;
 use crate::plan::assertions::must_exist;
 use crate::plan::pass::{Plan, ReservedNodes};
+use crate::plan::placement::eligibility::Eligibility;
 use crate::plan::placement::gang;
 use crate::plan::placement::kept_starts::StartKind;
 use crate::plan::placement::reservation::{PlannedStart, ReservationRequest, StartSearch};
@@ -120,8 +121,10 @@ impl<'q> PoolPlacement<'_, 'q> {
 
         // A run that has quota only within its booking has no reservation in the pool's queue.
         let find_first = |kind| self.timeline.reservations().iter().find(|first| first.kind == kind);
-        let first = find_first(ReservationKind::Queue).or_else(|| find_first(ReservationKind::Booked))?;
-        if first.future_nodes > 0 && state.has_failed(self.pool) {
+        let booked = find_first(ReservationKind::Booked);
+        let pinned = booked.filter(|first| Some(first.run) == state.pinned_run(self.id));
+        let first = pinned.or_else(|| find_first(ReservationKind::Queue)).or(booked)?;
+        if first.future_nodes > 0 && self.view().has_just_failed() {
             return None;
         }
 
@@ -133,8 +136,10 @@ impl<'q> PoolPlacement<'_, 'q> {
             return None;
         }
 
+        // A pin begins with nodes that exist, and lasts while their successors are rented.
+        let is_pinned = state.pinned_run(self.id) == Some(first.run);
         let is_known_start = |kept: &ReservedNodes| {
-            kept.run == first.run && kept.from != Millis::NEVER && !kept.nodes.is_empty()
+            kept.run == first.run && kept.from != Millis::NEVER && (is_pinned || !kept.nodes.is_empty())
         };
         plan.kept.iter().any(is_known_start).then_some(first.run)
     }
@@ -182,11 +187,12 @@ impl<'q> PoolPlacement<'_, 'q> {
 
         // Find the earliest start. If predictions have misled the run for too long, prefer one that does not rely on them.
         let who = self.find_eligibility(run, demand);
+        let is_overdue = self.is_overdue(reserve_at) && !self.loses_quota_by_waiting(who, demand);
         let start = self.list_offers(run, is_scattered).into_iter().find_map(|growth| {
             let request =
                 ReservationRequest { demand, who, without: &without, growth, scenario: scenario.as_ref() };
             let mut find = |kind| kept.find(kind, &self.timeline, self.view(), request);
-            let start = find(StartKind::Earliest { is_overdue: self.is_overdue(reserve_at) })?;
+            let start = find(StartKind::Earliest { is_overdue })?;
             if !is_stated && self.has_lost_trust(queued, &start) {
                 return Some(find(StartKind::WithoutEnds).unwrap_or(start));
             }
@@ -218,6 +224,13 @@ impl<'q> PoolPlacement<'_, 'q> {
         // Conservative backfill keeps reserving for later runs until a reservation fails.
         self.record_reservation(run, group, start, is_scattered, plan);
         self.timeline.takes_reservations(self.pool.settings.policy.backfill)
+    }
+
+    /// Returns whether the teams would withhold the quota of the run `who` once their runs have ended, so that it is futile to
+    /// collect what those free.
+    fn loses_quota_by_waiting(&self, who: Eligibility, demand: &Demand) -> bool {
+        self.constraints().is_some_and(|pool| pool.quota.may_withhold())
+            && !self.to_scenario().outwait().has_quota(&who, demand)
     }
 
     /// Enters the reservation for `start` into the timeline and the plan, and keeps its idle nodes from being released.
@@ -296,7 +309,7 @@ impl<'q> PoolPlacement<'_, 'q> {
         let growth = Some(if is_pausing { 0 } else { self.count_reservable_nodes() });
         if is_scattered {
             vec![None]
-        } else if self.input.state.has_failed(self.pool) {
+        } else if self.view().has_just_failed() {
             // The provider has recently failed to create nodes, so prefer those that exist.
             vec![None, growth]
         } else {

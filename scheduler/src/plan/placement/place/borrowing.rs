@@ -22,6 +22,7 @@ use crate::policy::Topology;
 use crate::state::elements::{ElementState, Tries};
 use crate::state::runs::Run;
 use crate::time::Millis;
+use std::collections::BTreeSet;
 
 /// Where the runs that a pass has started may get further members.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -48,7 +49,7 @@ struct FurtherPlaces {
 }
 
 impl PoolPlacement<'_, '_> {
-    /// Returns whether an elastic run postpones its first start, because it would only have to restart when the nodes that were
+    /// Returns whether an elastic run postpones its start, because it would only have to restart when the nodes that were
     /// rented for it are ready.
     pub(super) fn is_gathering(&self, id: RunId, plan: &mut Plan) -> bool {
         let state = self.input.state;
@@ -57,14 +58,26 @@ impl PoolPlacement<'_, '_> {
             return false;
         }
         let Some(run) = must_exist(state.run(id)) else { return false };
-        let Some((elastic, until)) = run.elastic().zip(self.find_gathering_end(run)) else { return false };
+        let Some(elastic) = run.elastic() else { return false };
 
-        let is_gathering = self.input.now < until
-            && nodes.last_host(&run.need, elastic.settings.max.into(), &self.unplaced.excluded).is_none();
-        if is_gathering {
-            plan.look_again_at(until);
-        }
-        is_gathering
+        // Other waiting runs go before its further members, so what is free may only seem enough.
+        let is_short =
+            nodes.last_host(&run.need, elastic.settings.max.into(), &self.unplaced.excluded).is_none();
+        let first = self.find_gathering_end(run).filter(|_| is_short);
+        let batch = self.find_batch_end(run).filter(|_| is_short || self.queue.runs() > 1);
+        let Some(until) = first.max(batch).filter(|until| self.input.now < *until) else { return false };
+        plan.look_again_at(until);
+        true
+    }
+
+    /// Returns until when an elastic run waits for the rest of the nodes that were requested together during its wait, if some
+    /// of them are ready for it and others are not.
+    fn find_batch_end(&self, run: &Run) -> Option<Millis> {
+        let coming = BTreeSet::from_iter(self.nodes.pool(self.id)?.coming().map(|(requested, _)| requested));
+        let hosts = self.list_free_hosts(run).into_iter().filter_map(|(node, _)| self.input.state.node(node));
+        let requested =
+            hosts.map(|node| node.requested).filter(|at| *at >= run.waits_since && coming.contains(at));
+        Some(requested.min()?.after(find_rental_lead(self.pool)))
     }
 
     /// Returns until when an elastic run waits for the nodes that are coming, or `None` if it has started before.

@@ -139,7 +139,10 @@ impl PoolPlacement<'_, '_> {
     fn reserve_in_booking(&mut self, run: RunId, demand: &Demand, plan: &mut Plan) -> bool {
         let view = PoolInPass { input: self.input, id: self.id, pool: self.pool, nodes: self.nodes };
         let Some(waiting) = must_exist(self.input.state.run(run)) else { return false };
-        let is_overdue = self.is_overdue(waiting.queued.after(self.input.limits.patience));
+
+        // A later run that collected resources would take them from the first, whose turn in the pool's queue is still to come.
+        let is_first = self.holder_turn.is_some_and(|turn| !turn.has_reservation);
+        let is_overdue = is_first && self.is_overdue(waiting.queued.after(self.input.limits.patience));
 
         let scenario = self.to_scenario();
         let without = &self.without_labels(run, demand);

@@ -84,13 +84,24 @@ impl<'q> PoolPlacement<'_, 'q> {
         self.make_promises(lane, run, min);
         let own = self.own_orders.get(lane.user()).and_then(|order| order.promised);
         let has_promises = own.is_some() || self.first_promised.is_some();
-        if !has_promises || self.to_scenario().has_quota(&Eligibility::new(run, min), min) {
+        if !has_promises || self.has_unkept_quota(run, min) {
             return false;
         }
 
         plan.promised.extend([own, self.first_promised].into_iter().flatten());
         self.unplaced.has_limited = true;
         true
+    }
+
+    /// Returns whether the quota that is not kept allows `demand` on a new node, or beside the fractions of its accounts.
+    fn has_unkept_quota(&self, run: RunId, demand: &Demand) -> bool {
+        let who = Eligibility::new(run, demand);
+        let scenario = self.to_scenario();
+        if !self.constraints().is_some_and(|pool| pool.may_share_device(demand.need)) {
+            return scenario.has_quota(&who, demand);
+        }
+        scenario.has_quota_on_new_nodes(&who, demand)
+            || scenario.fit(who, demand, &self.view().list_ready_nodes()).is_ok()
     }
 
     /// Keeps the quota of the waiting runs that `run` could delay, if it may fit.

@@ -4,12 +4,13 @@
 //! team's guarantee, and defers all others. An owner therefore never waits behind a borrower, whatever their bands and
 //! shares are.
 
-use super::{PlaceResult, PoolPlacement};
+use super::{KnownFits, PlaceResult, PoolPlacement};
 use crate::demand::Demand;
 use crate::ids::RunId;
 use crate::index::{Demands, Lane, Rank, Ranked};
 use crate::plan::assertions::must_exist;
 use crate::plan::pass::Plan;
+use crate::plan::placement::timeline::ReservationKind;
 use crate::plan::placement::unplaced::BlockedGangs;
 use crate::plan::queue::queue_walk::QueueWalk;
 use crate::policy::Backfill;
@@ -209,6 +210,7 @@ impl<'q> PoolPlacement<'_, 'q> {
         // them.
         let max = if walk.is_shared() || self.constraints().is_some() { 1 } else { limit };
         let is_gathering = self.is_gathering(run, plan);
+        self.unplaced.has_gathering |= is_gathering;
         let must_wait = is_gathering
             || self.has_larger_claim(run, &demand)
             || self.is_holder_waiting_for_claim(run, &demand);
@@ -300,6 +302,13 @@ impl<'q> PoolPlacement<'_, 'q> {
         let Demand { need, members, .. } = group.demand;
         if count == 0 {
             return;
+        }
+
+        // A holder's run has got its reservation before its turn in the pool's queue, and may have started elsewhere.
+        if self.has_reservation(run, ReservationKind::Booked) && (members > 1 || group.remaining == 0) {
+            self.timeline.lift(run);
+            self.known = KnownFits::default();
+            self.openings.clear();
         }
 
         self.limit.take(run, count);

@@ -2,7 +2,7 @@
 //! fallbacks, and turns those pools into offers.
 
 use super::{ChosenPool, build_pool_settings, may_need_dedicated};
-use crate::command::{PoolSettings, Submit};
+use crate::command::{PoolSettings, QuotaKey, Submit};
 use crate::ids::{PoolId, RunId, WorkspaceId};
 use crate::limits::agreed;
 use crate::policy::Serverless;
@@ -157,8 +157,10 @@ impl State {
         let is_out_of_quota = self.quota.room(&account, vcpu, self.moment()) == 0;
         let known = self.find_pool(workspace, &choice.name);
         let is_drained = known.is_some_and(|(id, _)| self.pool_drain(id).is_some());
+        let is_too_low =
+            |key: &QuotaKey| self.quota.allowance(key).and_then(|it| it.most()).is_some_and(|max| max < vcpu);
         SizeObstacles {
-            exceeds_quota: is_out_of_quota && !self.quota.could_ever(&account, vcpu),
+            exceeds_quota: is_out_of_quota && account.keys().iter().any(is_too_low),
             is_drained,
             is_out_of_quota,
         }
