@@ -105,7 +105,7 @@ pub(crate) fn plan_ahead(
     }
 
     // The pools' own runs get their nodes first. Runs from other pools get what is left.
-    scaling::rental_trials::drop_outdated(input, index, &mut pass.growth, &mut pass.requests, &pass.plan);
+    scaling::rental_trials::drop_outdated(input, index, &mut pass.growth, &mut pass.requests, &mut pass.plan);
     for workspace in workspaces {
         offers::serve_queues(&mut pass, index, &mut limits, workspace);
     }

@@ -52,7 +52,8 @@ impl NeedCounts {
     /// Returns the number of nodes of size `capacity` that the elements not in `gone` would fill if they left no gaps.
     pub(crate) fn min_nodes(&self, gone: &NeedCounts, capacity: &Resources) -> u64 {
         let left = self.sums.iter().zip(gone.sums).map(|(sum, gone)| sum - gone);
-        let shared = left.zip(amounts(capacity)).filter_map(|(left, each)| left.checked_div(each)).max();
+        let used = left.zip(amounts(capacity)).filter(|(_, each)| *each > 0);
+        let shared = used.map(|(left, each)| left.div_ceil(each)).max();
         let whole = self.of(&Need::WholeNode) - gone.of(&Need::WholeNode);
         whole.saturating_add(u64::try_from(shared.unwrap_or(0)).unwrap_or(u64::MAX))
     }

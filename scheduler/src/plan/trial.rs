@@ -5,6 +5,10 @@
 //! pass, so it knows every rule that placement has. The decision stands only if its run starts, and a
 //! [claim](crate::state::claims) then keeps that start.
 
+mod rental;
+
+pub(super) use rental::{BootOrder, RentalOutcome};
+
 use super::bookings::list_planned;
 use super::pass::{Plan, PlanInput};
 use super::placement::constraints::PoolConstraints;
@@ -21,7 +25,6 @@ use crate::ids::{NodeId, PoolId, RunId};
 use crate::index::{Index, Nodes, PoolNodes, Queue};
 use crate::state::State;
 use crate::state::apply::{Changes, IndexUpdate};
-use crate::state::nodes::NodePhase;
 use crate::state::pools::Pool;
 use crate::time::Millis;
 use std::collections::{BTreeMap, BTreeSet};
@@ -41,18 +44,6 @@ pub(super) struct PlacementTrial<'a> {
     over_quota: BTreeSet<NodeId>,
     /// The pools in which the real pass has left starts to the next one.
     unfinished: BTreeSet<PoolId>,
-}
-
-/// What becomes of the nodes that a pool rents in a trial.
-pub(super) struct RentalOutcome {
-    /// The run and the number of places of each start.
-    pub(super) started: Vec<(RunId, u32)>,
-    /// The number of new nodes that no start needs, and into which no elastic run will grow.
-    pub(super) unused: u64,
-    /// How many further new nodes the starts may only have preferred: to an older one that stays idle, or to spread out.
-    dispensable: u64,
-    /// The last starts, which the trial has not applied. That takes longer than to find them, and most trials end here.
-    pub(super) remaining: Vec<PlanCommand>,
 }
 
 /// Returns whether the runs of `pool` need quota or slots, which other pools may take too.
@@ -111,10 +102,6 @@ impl<'a> PlacementTrial<'a> {
         &self.state
     }
 
-    fn list_idle_nodes(&self, pool: PoolId) -> BTreeSet<NodeId> {
-        self.index.pool_nodes(pool).into_iter().flat_map(PoolNodes::idle).map(|(_, node)| node).collect()
-    }
-
     pub(super) fn apply(&mut self, commands: Vec<PlanCommand>) -> Changes {
         self.apply_entry(commands.into_iter().map(Command::Plan).collect())
     }
@@ -133,13 +120,22 @@ impl<'a> PlacementTrial<'a> {
         self.state.apply(self.state.applied() + 1, &entry)
     }
 
-    /// Makes the requested nodes of `pool` ready. They have the GPUs of the pool's other nodes, and confine runs no better.
+    fn list_coming_nodes(&self, pool: PoolId) -> Vec<(Millis, NodeId)> {
+        self.index.pool_nodes(pool).into_iter().flat_map(PoolNodes::coming).collect()
+    }
+
+    /// Makes the requested nodes of `pool` ready at once.
     pub(super) fn boot_nodes(&mut self, pool: PoolId) {
+        self.boot(pool, &self.list_coming_nodes(pool));
+    }
+
+    /// Makes `nodes` ready. They have the GPUs of the other nodes of `pool`, and confine runs no better.
+    fn boot(&mut self, pool: PoolId, nodes: &[(Millis, NodeId)]) {
         let unconfined = self.state.list_unconfined_nodes(pool).next();
         let isolation = unconfined.map(|node| self.state.reported_isolation(node));
 
         let mut reports = Vec::new();
-        for (_, node) in self.index.pool_nodes(pool).into_iter().flat_map(|nodes| nodes.coming()) {
+        for &(_, node) in nodes {
             reports.extend(isolation.map(|isolation| Observation::IsolationReported { node, isolation }));
             reports.extend(self.state.predict_gpu_report(node));
             reports.push(Observation::NodeReady { node, incarnation: 1 });
@@ -160,82 +156,14 @@ impl<'a> PlacementTrial<'a> {
         self.state.pools().filter(is_rival).map(|(id, _)| id).collect()
     }
 
-    /// Requests `count` nodes for `pool`, and makes them ready. Returns `None` if the pool may not have them.
-    fn rent(&mut self, pool: PoolId, count: u64) -> Option<Vec<NodeId>> {
+    /// Requests `count` nodes for `pool`. Returns `None` if the pool may not have them.
+    fn request(&mut self, pool: PoolId, count: u64) -> Option<Vec<NodeId>> {
         let mut nodes = Vec::new();
         if count > 0 {
             let count = u32::try_from(count).ok()?;
             nodes = self.apply(vec![PlanCommand::RequestNodes { pool, count }]).provision;
         }
-        self.boot_nodes(pool);
         (nodes.len() as u64 == count).then_some(nodes)
-    }
-
-    /// Lets the released nodes of `pool` go, as they usually do before a new one is ready. A reservation can then count on
-    /// their successors, and may keep later runs off the new nodes.
-    fn delete_released_nodes(&mut self, pool: PoolId) {
-        let is_released = |id: &NodeId| {
-            self.state.node(*id).is_some_and(|node| node.pool == pool && node.phase == NodePhase::Leaving)
-        };
-        let released = self.index.leaving_nodes().filter(is_released);
-        let reports = Vec::from_iter(released.map(|node| Command::Observed(Observation::NodeGone { node })));
-        if !reports.is_empty() {
-            self.apply_entry(reports);
-        }
-    }
-
-    /// Rents `count` nodes for `pool`, and starts its runs. Returns `None` if the trial cannot tell what happens, as with
-    /// more starts than a few passes make.
-    pub(super) fn try_rental(&mut self, pool: PoolId, count: u64) -> Option<RentalOutcome> {
-        let before = (count > 1).then(|| self.clone());
-        let mut outcome = self.rent_and_start(pool, count)?;
-        let Some(before) = before else { return Some(outcome) };
-
-        // A start may take a new node that it does not need, so try with fewer.
-        let used = count.saturating_sub(outcome.unused);
-        let mut spared = outcome.dispensable.min(used.saturating_sub(1));
-        while spared > 0
-            && before
-                .clone()
-                .rent_and_start(pool, used - spared)
-                .is_none_or(|it| it.started != outcome.started)
-        {
-            spared /= 2;
-        }
-        outcome.unused += spared;
-        Some(outcome)
-    }
-
-    fn rent_and_start(&mut self, pool: PoolId, count: u64) -> Option<RentalOutcome> {
-        let idle_before = self.list_idle_nodes(pool);
-
-        // By the end of a boot, a run may no longer end before a reservation or a booking, and another may be overdue.
-        self.elapsed = self.elapsed.max(self.state.pool(pool)?.usual_boot_time());
-        self.rent(pool, count)?;
-        self.delete_released_nodes(pool);
-        let (started, last) = self.place_until_rest(pool)?;
-
-        let mut idle = self.list_idle_nodes(pool);
-        for place in last.list_starts().flat_map(|(_, places)| places) {
-            idle.remove(&place.node);
-        }
-
-        let mut remaining = last.commands;
-        let is_elastic =
-            |(id, _): &(RunId, u32)| self.state.run(*id).is_some_and(|run| run.elastic().is_some());
-        let may_grow = started.iter().any(is_elastic) || !self.index.list_running_elastic(pool).is_empty();
-        if !idle.is_subset(&idle_before) && may_grow {
-            self.apply(std::mem::take(&mut remaining));
-            let elastic = self.index.list_running_elastic(pool);
-            idle = self.place(pool, &elastic, None, |_, unplaced, _| &idle - &unplaced.kept_for_growth)?;
-        }
-
-        // The starts alone do not show whether fewer nodes would leave an elastic run less.
-        let unused = idle.difference(&idle_before).count() as u64;
-        let spread = started.iter().filter(|(id, _)| self.state.wants_distinct_nodes(*id));
-        let spread: u64 = spread.map(|(_, places)| u64::from(*places) - 1).sum();
-        let dispensable = if may_grow { 0 } else { idle.len() as u64 - unused + spread };
-        Some(RentalOutcome { started, unused, dispensable, remaining })
     }
 
     /// Returns the starts and stops of the next pass in `pool`. The trial stays as it was.
@@ -297,7 +225,8 @@ impl<'a> PlacementTrial<'a> {
     /// Returns the places of the run `id` if it moves to `pool`, which rents `new_nodes` for it. The trial stays as it was.
     pub(super) fn try_move(&mut self, id: RunId, pool: PoolId, new_nodes: u64) -> Option<Vec<Place>> {
         let before = self.state.fork();
-        let rented = self.rent(pool, new_nodes);
+        let rented = self.request(pool, new_nodes);
+        self.boot_nodes(pool);
 
         // The index does not learn of the move, so the run is not part of the pool's queue.
         self.apply_to_state(vec![Command::Plan(PlanCommand::Move { run: id, pool })]);

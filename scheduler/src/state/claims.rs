@@ -150,6 +150,10 @@ impl State {
         self.quota_claims.iter().map(|(run, claim)| (run, *claim))
     }
 
+    pub(crate) fn has_quota_claim(&self, run: RunId) -> bool {
+        self.quota_claims.contains(&run)
+    }
+
     /// Returns whether the run `id` stays in its pool and partition, because a start is being prepared for it there.
     pub(crate) fn is_promised_start(&self, id: RunId) -> bool {
         self.claims.contains(&id) || self.quota_claims.get(&id).is_some_and(|claim| claim.is_for_stops)

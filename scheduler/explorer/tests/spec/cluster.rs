@@ -234,6 +234,8 @@ pub(crate) struct StartPromise {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum PromiseReason {
     OthersStopped,
+    /// Others were stopped for the further members of an elastic run.
+    Growth,
     Restart,
     /// The run has moved to another pool, or to another partition.
     ChangedPool,

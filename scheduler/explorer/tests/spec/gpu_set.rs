@@ -47,8 +47,10 @@ impl GpuSet {
 
     /// Lists all subsets that have `count` GPUs.
     pub(crate) fn list_subsets(self, count: u32) -> impl Iterator<Item = GpuSet> {
-        let first = (self.count() >= count).then_some(self.0);
-        let masks = std::iter::successors(first, move |mask| Some(mask.checked_sub(1)? & self.0));
+        // Masks come in descending order, so dropping the lowest GPUs of a large one skips only other large ones.
+        let trim = move |mask: u64| (count..mask.count_ones()).fold(mask, |mask, _| mask & (mask - 1));
+        let first = (self.count() >= count).then(|| trim(self.0));
+        let masks = std::iter::successors(first, move |mask| Some(trim(mask.checked_sub(1)? & self.0)));
         masks.map(GpuSet).filter(move |subset| subset.count() == count)
     }
 }

@@ -115,6 +115,17 @@ impl TinyCluster {
     fn outlasts_boot(&self, run: usize, ways: &[GivingWay<'_>], gpus: GpuSet) -> bool {
         let mut later = self.clone();
         later.spend_until(self.now + self.find_boot_delay(run, gpus));
+
+        // A VM would be paid for in vain if the run fits on the present ones before it is ready.
+        let ends = self.units.iter().filter_map(|unit| self.find_end(unit));
+        let fits_after = |end| {
+            let present = TinyCluster { unready: self.unready | self.unrented, ..self.advance_to(end) };
+            present.fits(run, RuleReading::Must)
+        };
+        if gpus.overlaps(self.unrented) && ends.filter(|end| *end <= later.now).any(fits_after) {
+            return false;
+        }
+
         let outcomes = later.list_outcomes(ways, run, self.job(run).min_size, RuleReading::Must);
         outcomes
             .iter()

@@ -256,9 +256,15 @@ impl TinyCluster {
         // A guarantee of devices does not cover a run that exceeds their share of the node.
         let exceeds_share = !self.job(run).is_within_share();
         let is_owner = self.is_guaranteed(run, size * self.job(run).gpus_per_member) && !exceeds_share;
-        (0..TEAMS).filter(|team| *team != self.job(run).team).all(|team| {
+
+        // A run without GPUs cannot take the place of its own team's runs in the guarantee.
+        let is_loss = |way: &&GivingWay<'_>| {
+            self.job(way.unit.run).team != self.job(run).team
+                || (!self.job(run).has_gpus() && way.kind == NoticeKind::Preempt)
+        };
+        (0..TEAMS).all(|team| {
             let (mut lost, mut largest, mut recalled) = (0, 0, 0);
-            for way in ways.iter().filter(|way| self.job(way.unit.run).team == team) {
+            for way in ways.iter().filter(is_loss).filter(|way| self.job(way.unit.run).team == team) {
                 let per_member = self.weigh_member(way.unit);
                 let exceeds_share =
                     way.kind == NoticeKind::Preempt && self.reclaims_share(way.unit, run, size, reading);

@@ -308,8 +308,9 @@ impl TinyCluster {
     ) -> TinyCluster {
         let mut cluster = self.clone();
         for unit in cluster.units.iter_mut().filter(|unit| is_new(unit)) {
-            if is_undone(unit) {
-                unit.members.truncate(self.runs[unit.run].promise.map_or(0, |promise| promise.size) as usize);
+            let promise = self.runs[unit.run].promise;
+            if is_undone(unit) && promise.is_none_or(|promise| promise.reason != PromiseReason::Growth) {
+                unit.members.truncate(promise.map_or(0, |promise| promise.size) as usize);
             }
             // The scheduler may have rounded up the times of the runs that it started in the same pass.
             unit.started += self.job(unit.run).time.map_or(0, |time| RuleReading::Must.round(time) - time);
@@ -353,7 +354,9 @@ impl TinyCluster {
             unit.started >= promise.since && self.job(unit.run).band > self.job(run).band
         };
         let breach = match promise.reason {
-            PromiseReason::OthersStopped => self.report(BreachKind::BrokenPromise, run).with(["beneficiary"]),
+            PromiseReason::OthersStopped | PromiseReason::Growth => {
+                self.report(BreachKind::BrokenPromise, run).with(["beneficiary"])
+            }
             PromiseReason::Restart => self.report(BreachKind::BrokenPromise, run).with(["restart"]),
             PromiseReason::ChangedPool => self.report(BreachKind::NoStartAfterMove, run),
         };

@@ -88,7 +88,12 @@ fn check_stops_for(
             .or(Err(breach))
     });
     // The scheduler keeps GPUs for the runs even after a wrong decision, which must not count as a second breach.
-    after.promise(run, PromiseReason::OthersStopped, after.job(run).min_size, verdict.is_ok());
+    let is_growing = |unit: &RunningUnit| {
+        unit.run == run && unit.notice.is_some_and(|notice| notice.kind == NoticeKind::Grow)
+    };
+    let reason =
+        if after.units.iter().any(is_growing) { PromiseReason::Growth } else { PromiseReason::OthersStopped };
+    after.promise(run, reason, after.job(run).min_size, verdict.is_ok());
     let (restarts, breach) = match verdict {
         Ok(restarts) => (restarts, None),
         Err(breach) => (Vec::new(), Some(breach)),
@@ -203,12 +208,14 @@ impl TinyCluster {
         })
     }
 
-    /// Lists the runs of a booking's holder that are queued by `time`, once for each unit that could fit.
+    /// Lists the runs of a booking's holder that are queued by `time`, once for each unit that could fit in its bookings.
     fn list_units_of_holder(&self, booking: &TinyBooking, time: Seconds) -> Vec<usize> {
+        let of_holder = self.bookings.iter().filter(|other| other.holder == booking.holder);
+        let booked: GpuSet = of_holder.map(|other| other.gpus).collect();
         let mut units = Vec::new();
         for (index, run) in self.runs.iter().enumerate() {
             if booking.is_held_by(&run.job) && run.pool == booking.pool && run.queued <= time {
-                units.extend(std::iter::repeat_n(index, run.pending.min(booking.gpus.count()) as usize));
+                units.extend(std::iter::repeat_n(index, run.pending.min(booked.count()) as usize));
             }
         }
         units

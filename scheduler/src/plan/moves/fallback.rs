@@ -42,7 +42,7 @@ enum LeavingRuns {
     None,
     /// Those that new nodes of the pool will not serve.
     Unserved,
-    /// Those that a trial does not start, because a reservation counts on the new nodes.
+    /// Those that a trial does not start, because a reservation or a claim counts on the new nodes.
     Unstarted,
     /// Without backfill, new nodes help no run while the first one cannot start on them.
     All,
@@ -60,14 +60,18 @@ impl Overflow {
         // Single runs stay while the pool gets nodes. Those may not be enough for a gang, do not help a run at a limit, and may
         // come after the end of a budget.
         let has_budget = || input.state.run_quota().has_budget();
-        let may_fall_back = !pool.settings.policy.fallbacks.is_empty()
+        let has_fallbacks = !pool.settings.policy.fallbacks.is_empty();
+        let is_claimed =
+            has_fallbacks && unplaced.list_rented_gangs().next().is_some() && growth.nodes(id, pool) == 0;
+        let may_fall_back = has_fallbacks
             && (unplaced.has_limited
+                || is_claimed
                 || unplaced.first_gang.is_some()
                 || (!unplaced.is_empty() && (has_budget() || !gets_nodes(input, (id, pool), nodes, growth))));
         let leaving = match unplaced.head {
             _ if !may_fall_back => LeavingRuns::None,
             Some((head, _)) if !waits_for_nodes(input, head, nodes, growth) => LeavingRuns::All,
-            _ if unplaced.reserves_new_nodes(input.state) => LeavingRuns::Unstarted,
+            _ if is_claimed || unplaced.reserves_new_nodes(input.state) => LeavingRuns::Unstarted,
             _ => LeavingRuns::Unserved,
         };
 

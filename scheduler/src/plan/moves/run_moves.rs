@@ -5,6 +5,7 @@ use crate::demand::Demand;
 use crate::ids::{PoolId, RunId};
 use crate::index::Index;
 use crate::mutants::{self, Mutant};
+use crate::plan::assertions::must_exist;
 use crate::plan::offers::PRICE_FACTOR;
 use crate::plan::pass::{Plan, PlanInput};
 use crate::plan::placement::constraints::PoolConstraints;
@@ -12,13 +13,14 @@ use crate::plan::quota::kept_quota::KeptQuota;
 use crate::plan::scaling::node_count::elements_per_node;
 use crate::plan::scaling::pool_growth::Growth;
 use crate::plan::scaling::scale::{count_probe_nodes, must_probe};
-use crate::plan::trial::{PlacementTrial, has_coming_nodes, is_limited};
+use crate::plan::trial::{BootOrder, PlacementTrial, has_coming_nodes, is_limited};
 use crate::policy::Topology;
 use crate::resources::Tier;
 use crate::state::State;
 use crate::state::pools::Pool;
 use crate::state::quota::Quota;
 use crate::state::teams::QueueEntry;
+use crate::time::Millis;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 
@@ -165,7 +167,8 @@ pub(super) struct RunMoves<'a> {
     settled: BTreeSet<PoolId>,
     /// The pools in which a moved run waits for a new node.
     renting: BTreeSet<PoolId>,
-    has_moved: bool,
+    /// The pools that runs have left, or in which they have changed their partition.
+    left: BTreeSet<PoolId>,
 }
 
 impl<'a> RunMoves<'a> {
@@ -188,20 +191,22 @@ impl<'a> RunMoves<'a> {
         }
 
         let growth = Growth::of(input);
-        let (settled, renting) = Default::default();
-        RunMoves { input, index, growth, decided, vm_quota, trial: None, settled, renting, has_moved: false }
+        let (settled, renting, left) = Default::default();
+        RunMoves { input, index, growth, decided, vm_quota, trial: None, settled, renting, left }
     }
 
     pub(super) fn has_moved(&self) -> bool {
-        self.has_moved
+        !self.left.is_empty()
     }
 
-    /// Returns whether the moves may have taken the quota or the slots of the runs for which the pool `id` rents. The rentals
+    /// Returns whether the moves may have taken the quota, the slots or the runs for which the pool `id` rents. The rentals
     /// of a serverless queue go with moves of their own.
     pub(super) fn may_outdate_rentals(&self, id: PoolId) -> bool {
         let state = self.input.state;
         !self.renting.contains(&id)
-            && state.pool(id).is_some_and(|pool| pool.offer.is_none() && is_limited(state, pool))
+            && state.pool(id).is_some_and(|pool| {
+                pool.offer.is_none() && (self.left.contains(&id) || is_limited(state, pool))
+            })
     }
 
     /// Returns the trial, in which the runs of `pool` have taken what they can of its present and coming nodes.
@@ -215,8 +220,9 @@ impl<'a> RunMoves<'a> {
         });
         for pool in rivals.into_iter().chain([pool]) {
             if self.settled.insert(pool) {
-                trial.boot_nodes(pool);
-                self.decided.extend(trial.settle(pool).into_iter().flatten().map(|(run, _)| run));
+                // No time passes, since a move to nodes that are ready starts at once.
+                let started = [trial.boot_in_turns(pool, BootOrder::InTurn, Millis(0)), trial.settle(pool)];
+                self.decided.extend(started.into_iter().flatten().flatten().map(|(run, _)| run));
             }
         }
         trial
@@ -236,7 +242,7 @@ impl<'a> RunMoves<'a> {
 
         plan.commands.extend(commands);
         self.decided.insert(id);
-        self.has_moved = true;
+        self.left.extend(must_exist(self.input.state.run(id)).map(|run| run.pool));
     }
 
     /// Returns whether all `places` are on nodes that are ready outside the trial too.

@@ -417,6 +417,9 @@ impl<'a, 'q> PoolPlacement<'a, 'q> {
             self.openings.retain(|_, openings| !openings.limited.contains_key(&node));
 
             let state = self.input.state;
+            if until == Millis::NEVER && state.settings(who.run).is_some_and(|settings| settings.is_service) {
+                self.timeline.started_endless.push((who.run, Place { node, devices }, resources));
+            }
             if state.isolation(node) == Isolation::OneUser {
                 self.timeline.record_user(node, who.run, until);
                 self.openings.retain(|key, _| key.owner == Some(state.owner(who.run)));

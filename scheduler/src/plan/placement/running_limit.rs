@@ -47,9 +47,11 @@ struct WaitingGang {
 }
 
 impl WaitingGang {
-    /// Only the gang itself and runs of a higher band may use the elements that are reserved for it.
+    /// Only the gang itself, runs of a higher band, and runs that have claimed their slots may use those that are reserved.
     fn binds(&self, state: &State, run: RunId) -> bool {
-        self.run != run && state.find_queue_band(run).is_none_or(|band| band <= self.band.0)
+        self.run != run
+            && !state.has_quota_claim(run)
+            && state.find_queue_band(run).is_none_or(|band| band <= self.band.0)
     }
 }
 

@@ -9,9 +9,11 @@ use super::node_map::NodeMap;
 use super::node_timeline::{Hold, NodeAmount, NodeTimeline, Window};
 use super::scarcity::ModelScarcity;
 use crate::access::principal;
+use crate::command::Place;
 use crate::demand::Demand;
 use crate::ids::{Fence, NodeId, PoolId, RunId};
 use crate::index::{Nodes, PoolNodes};
+use crate::isolation::Isolation;
 use crate::machine::GPU_LABEL;
 use crate::mutants::{self, Mutant};
 use crate::plan::assertions::must_exist;
@@ -119,6 +121,8 @@ pub(crate) struct PoolTimeline {
     started_ends: BTreeSet<(Millis, NodeId)>,
     /// The nodes on which the pass has started an element without a known end.
     started_without_end: NodeMap<()>,
+    /// Those of these elements that are [endless](is_endless), each with its run.
+    pub(super) started_endless: Vec<(RunId, Place, Resources)>,
     /// The runs that the pass has started on nodes that take one user at a time, each with its expected end.
     pub(super) started_runs: BTreeMap<NodeId, Vec<(RunId, Millis)>>,
     cache: RefCell<NodeMap<Rc<NodeTimeline>>>,
@@ -338,6 +342,15 @@ impl PoolTimeline {
         let mut window = self.load_node(view, node)?.find_empty_window();
         if state.list_attempts_of_other_users(node, run).any(|(_, attempt)| is_endless(state, attempt)) {
             return Some(window.close());
+        }
+
+        for (other, place, resources) in
+            self.started_endless.iter().filter(|(_, place, _)| place.node == node)
+        {
+            if state.isolation(node) == Isolation::OneUser && state.owner(*other) != state.owner(run) {
+                return Some(window.close());
+            }
+            window = window.subtract(resources, place.devices);
         }
 
         // The index knows whether all attempts have an end, which saves reading them.

@@ -295,7 +295,9 @@ pub(crate) struct GangWalk<'a> {
 impl GangWalk<'_> {
     /// Records that a gang like `run` gets its nodes, so that later gangs cannot count on its quota.
     pub(crate) fn charge(&mut self, id: RunId) {
-        if let Some((constraints, run)) = self.constraints.as_mut().zip(self.state.run(id)) {
+        let Some(run) = must_exist(self.state.run(id)) else { return };
+        self.seen.insert((run.need, run.members()));
+        if let Some(constraints) = &mut self.constraints {
             constraints.charge_future(id, &run.demand(), 1);
         }
     }
@@ -330,15 +332,20 @@ impl GangWalk<'_> {
             let equal = rented.filter(|run| (run.need, run.members()) == (gangs.need, gangs.members));
             gangs.count = gangs.count.saturating_sub(equal.count() as u64);
 
-            // Return only gangs that quota and the workspace's limit allow, and each shape only once.
-            let demand = must_exist(self.state.run(gangs.first))?.demand();
+            // Return only gangs that quota and the workspace's limit allow, and each shape only once. Where nodes take one user
+            // at a time, a shape gets a turn for each user until it has nodes.
+            let run = must_exist(self.state.run(gangs.first))?;
+            let demand = run.demand();
             if let Some(constraints) = &self.constraints {
                 gangs.count = gangs.count.min(constraints.count_allowed_on_new_nodes(gangs.first, &demand));
             }
             if gangs.count > 0
                 && gangs.members <= limit.of(self.state, gangs.first)
-                && self.seen.insert((gangs.need, gangs.members))
+                && !self.seen.contains(&(gangs.need, gangs.members))
             {
+                if !self.state.separates_users(run.pool) {
+                    self.seen.insert((gangs.need, gangs.members));
+                }
                 return Some(gangs);
             }
         }

@@ -6,16 +6,16 @@
 use super::node_request::NodeRequest;
 use super::pool_growth::{Growth, count_lost_nodes};
 use super::quota_claims;
-use super::scale::ScaledPool;
+use super::scale::{ScaledPool, min_nodes};
 use super::wanted_nodes::{NodeSupply, WantedNodes, count_wanted_nodes};
-use crate::command::PlanCommand;
+use crate::command::{PlanCommand, ReleaseReason};
 use crate::ids::{PoolId, RunId};
 use crate::index::Index;
 use crate::plan::assertions::must_exist;
 use crate::plan::pass::{Plan, PlanInput};
 use crate::plan::placement::timeline::PoolInPass;
 use crate::plan::placement::unplaced::{EqualGangs, Unplaced};
-use crate::plan::trial::{PlacementTrial, RentalOutcome, has_coming_nodes, is_limited};
+use crate::plan::trial::{BootOrder, PlacementTrial, RentalOutcome, has_coming_nodes, is_limited};
 use crate::policy::Topology;
 use crate::resources::Need;
 use crate::state::State;
@@ -121,26 +121,30 @@ pub(super) fn choose_rentals(
             return wanted;
         }
 
-        // If the trial cannot tell, the counts stand.
+        // If a trial cannot tell, the counts stand.
+        let count = for_gangs + for_singles + wanted.elastic;
         let mut trial = fork();
         restore_pin(input.state, &mut trial, id, &wanted.gangs);
+        let mut outcome = None;
+        if has_rental {
+            let Some(together) = trial.clone().try_rental(id, count, BootOrder::Together) else {
+                return wanted;
+            };
+            if !assign_gangs(input, &mut wanted.gangs, &together.started, &mut corrections) {
+                continue;
+            }
+            outcome = Some(together);
+        }
 
-        // The nodes that are coming are ready first, and only a gang's claim makes runs wait for the new ones.
-        let mut started = Vec::new();
-        if !has_rental && supply.coming > 0 {
-            trial.boot_nodes(id);
-            started = trial.settle(id).unwrap_or_default();
+        // Other runs get what the gangs' claims leave of each node, as it becomes ready.
+        if !has_rental || (is_in_doubt && supply.coming + count <= BootOrder::MAX_TURNS) {
+            trial.apply(predict_commands(view, unplaced, &wanted.gangs));
+            outcome = trial.try_rental(id, count, BootOrder::InTurn);
         }
-        let Some(outcome) = trial.try_rental(id, for_gangs + for_singles + wanted.elastic) else {
-            return wanted;
-        };
-        started.extend(outcome.started);
-        if !assign_gangs(input, &mut wanted.gangs, &started, &mut corrections) {
-            continue;
-        }
+        let Some(RentalOutcome { started, unused, .. }) = outcome else { return wanted };
 
         // Elastic runs give their nodes up first. The nodes that go with stops have had a trial of their own.
-        let unused = outcome.unused.saturating_sub(unplaced.nodes_for_stops);
+        let unused = unused.saturating_sub(unplaced.nodes_for_stops);
         if !is_in_doubt || unused == 0 || (wanted.elastic == 0 && for_singles <= below_min) {
             if can_tell_unused(input.state, unplaced, &wanted) {
                 spare_nodes(&mut wanted.gangs, unused.saturating_sub(for_singles + wanted.elastic));
@@ -157,6 +161,29 @@ pub(super) fn choose_rentals(
     }
 }
 
+/// Returns the claims of the gangs of `batches`, which keep the idle nodes too. Without any, returns the releases of the idle
+/// nodes that are due before a new one is ready.
+fn predict_commands(
+    view: PoolInPass<'_>,
+    unplaced: &Unplaced<'_>,
+    batches: &[GangBatch],
+) -> Vec<PlanCommand> {
+    let PoolInPass { input, id, pool, .. } = view;
+    if has_tried_rental(input.state, batches) {
+        let claiming = batches.iter().filter(|batch| batch.nodes > 0 && batch.may_claim);
+        let claim = |run| PlanCommand::ClaimStart { run, pool: id, places: Vec::new() };
+        return claiming.filter_map(|batch| batch.claimant).map(claim).collect();
+    }
+
+    let Some(nodes) = view.nodes.pool(id) else { return Vec::new() };
+    let ready = input.now.after(pool.usual_boot_time());
+    let expiring =
+        nodes.idle().take_while(|(since, _)| since.after(pool.settings.idle_time_before_scale_down) < ready);
+    let unkept = expiring.map(|(_, node)| node).filter(|node| !unplaced.kept.contains(node));
+    let spare = nodes.serving().saturating_sub(min_nodes(pool, Some(nodes))) as usize;
+    unkept.take(spare).map(|node| PlanCommand::ReleaseNode { node, reason: ReleaseReason::Idle }).collect()
+}
+
 fn has_tried_rental(state: &State, batches: &[GangBatch]) -> bool {
     batches.iter().any(|batch| batch.nodes > 0 && batch.is_tried(state))
 }
@@ -164,7 +191,7 @@ fn has_tried_rental(state: &State, batches: &[GangBatch]) -> bool {
 /// Takes their nodes from the gangs of `batches` that start on those which are coming already, and so would not wait for more.
 fn drop_served_gangs(state: &State, mut trial: PlacementTrial<'_>, pool: PoolId, batches: &mut [GangBatch]) {
     restore_pin(state, &mut trial, pool, batches);
-    trial.boot_nodes(pool);
+    trial.await_nodes(pool, BootOrder::Together);
     let mut started = list_unclaimed(state, &trial.settle(pool).unwrap_or_default());
     for equal in batches.chunk_by_mut(|one, other| one.gangs.first == other.gangs.first) {
         let served = take_equal(state, &mut started, equal[0].gangs).len();
@@ -260,7 +287,7 @@ pub(crate) fn drop_outdated(
     index: &Index,
     growth: &mut Growth<'_>,
     requests: &mut [NodeRequest],
-    plan: &Plan,
+    plan: &mut Plan,
 ) {
     let state = input.state;
     let mut trial = None;
@@ -274,13 +301,19 @@ pub(crate) fn drop_outdated(
         .partition(|own| waiting.contains(&own[0].pool));
     for own in first.into_iter().chain(last) {
         let id = own[0].pool;
-        let Some(pool) = must_exist(state.pool(id)) else { continue };
+        let Some(pool) = must_exist(state.pool(id)).filter(|pool| is_limited(state, pool)) else { continue };
         let starts_elsewhere =
-            || plan.decided_runs().into_iter().any(|run| state.run(run).is_some_and(|run| run.pool != id));
+            plan.decided_runs().into_iter().any(|run| state.run(run).is_some_and(|run| run.pool != id));
         let boots_elsewhere =
             || state.pools().any(|(other, _)| other != id && has_coming_nodes(index, other));
-        if !is_limited(state, pool) || !(has_rivals || starts_elsewhere() || boots_elsewhere()) {
+        if !(has_rivals || starts_elsewhere || boots_elsewhere()) {
             continue;
+        }
+
+        // The right to stop others depends on what the teams hold, so the next pass judges it again.
+        for request in own.iter_mut().filter(|request| request.is_for_stops && starts_elsewhere) {
+            (request.nodes, request.unclaimed) = (0, 0);
+            plan.unfinished.insert(id);
         }
 
         // Nodes beyond the free quota are tried once that has been reclaimed.
@@ -298,7 +331,11 @@ pub(crate) fn drop_outdated(
             }
             trial
         });
-        let Some(RentalOutcome { mut unused, remaining, .. }) = trial.try_rental(id, count) else { continue };
+        let Some(RentalOutcome { mut unused, remaining, .. }) =
+            trial.try_rental(id, count, BootOrder::InTurn)
+        else {
+            continue;
+        };
         trial.apply(remaining);
         for request in own.iter_mut().rev() {
             let dropped = unused.min(request.unclaimed);

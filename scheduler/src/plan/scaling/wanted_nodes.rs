@@ -80,8 +80,8 @@ pub(super) fn count_wanted_nodes(
     let left_over = (coming + singles).saturating_sub(needed);
     let still_free = open.min(growth.saturating_sub(for_scattered)).saturating_sub(singles);
 
-    // The trial of the nodes that go with stops knew nothing of this pass's other rentals, so the next pass repeats it.
-    let with_stops = if for_gangs + singles > 0 { 0 } else { unplaced.nodes_for_stops };
+    // The trial of the nodes that go with stops knew nothing of the nodes for other runs, so it waits until those are ready.
+    let with_stops = if for_gangs + singles + needed.min(coming) > 0 { 0 } else { unplaced.nodes_for_stops };
     let for_stops = with_stops.saturating_sub(left_over).min(still_free);
     let for_both = (unplaced.elastic_nodes + with_stops).saturating_sub(left_over).min(still_free);
     let elastic = (for_both - for_stops).min(corrections.max_elastic);

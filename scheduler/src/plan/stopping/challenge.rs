@@ -16,7 +16,7 @@ use crate::plan::placement::timeline::{PoolInPass, Reservation, ReservationKind}
 use crate::plan::queue::shares::PoolShares;
 use crate::plan::scaling::node_count::elements_per_node;
 use crate::plan::scenario::PoolScenario;
-use crate::plan::trial::PlacementTrial;
+use crate::plan::trial::{BootOrder, PlacementTrial};
 use crate::policy::Topology;
 use crate::state::run_quota::Holding;
 use std::collections::BTreeSet;
@@ -236,7 +236,7 @@ impl StopStage<'_> {
         let Some(queues) = self.queues.filter(|_| proposed > coming) else { return proposed };
 
         let mut trial = PlacementTrial::of_pool(input, queues, nodes, self.elastic, plan);
-        match trial.try_rental(pool, proposed - coming) {
+        match trial.try_rental(pool, proposed - coming, BootOrder::Together) {
             Some(outcome) if outcome.started.iter().all(|(run, _)| *run != id) => {
                 trial.apply(outcome.remaining)
             }
@@ -286,12 +286,14 @@ fn count_members_without_room(
         return None;
     }
 
-    // Free places count even if the run may not use them, since it could not use those of further nodes either. Only another
-    // user is no obstacle there.
+    // Free places count even if they are reserved, since those of further nodes would be too. Another user or a booking is no
+    // obstacle there.
     let state = base.view.input.state;
+    let is_booked = |node| base.timeline.bookings.iter().any(|booking| booking.parts.contains_key(&node));
     let mut hosts = base.view.nodes.pool(base.view.id)?.hosts(&demand.need);
     hosts.retain(|(node, _)| {
-        state.isolation(*node) != Isolation::OneUser || refunded.count_places(who, demand, *node, &[]) > 0
+        (state.isolation(*node) != Isolation::OneUser && !is_booked(*node))
+            || refunded.count_places(who, demand, *node, &[]) > 0
     });
     let missing = demand.members.saturating_sub(gang::members_that_fit(&hosts));
     (missing > 0).then_some(missing)

@@ -7,9 +7,9 @@ use crate::command::{Place, PlanCommand, PlannedStop, Rearrangement, StopRule};
 use crate::demand::Demand;
 use crate::ids::{NodeId, RunId};
 use crate::mutants::{self, Mutant};
-use crate::plan::pass::Plan;
+use crate::plan::pass::{Plan, PlanInput};
 use crate::plan::placement::eligibility::Eligibility;
-use crate::plan::placement::timeline::ReservationKind;
+use crate::plan::placement::timeline::{ReservationKind, is_ending};
 use crate::plan::scenario::PoolScenario;
 use crate::sorting::CompactSort;
 use crate::time::Millis;
@@ -91,7 +91,10 @@ impl<'a> StopProblem<'a> {
         if !self.is_within_limits(&concessions) {
             return None;
         }
-        let mut scenario = self.concede(&concessions, depth);
+        let mut scenario = self.concede(&concessions);
+        if depth == SimulationDepth::Complete {
+            scenario.delay = self.find_delay(&concessions, nodes);
+        }
 
         // Units that shrink restart in their old places if they can. All other restarts get what the challenger leaves.
         let mut restarts = Vec::new();
@@ -152,17 +155,12 @@ impl<'a> StopProblem<'a> {
     }
 
     /// Returns the pool after `concessions`, before any run has started again.
-    fn concede(&self, concessions: &[&Concession<'_>], depth: SimulationDepth) -> PoolScenario<'a> {
+    fn concede(&self, concessions: &[&Concession<'_>]) -> PoolScenario<'a> {
         let input = self.base.view.input;
         let mut scenario = self.base.clone();
         for concession in concessions {
             match concession.what {
-                Conceded::Unit { unit, .. } => {
-                    scenario.stop_members(&unit.members);
-                    if depth == SimulationDepth::Complete && scenario.at == input.now {
-                        scenario.delay = scenario.delay.max(unit.run.grace);
-                    }
-                }
+                Conceded::Unit { unit, .. } => scenario.stop_members(&unit.members),
                 Conceded::Claim(position) => {
                     let claimant = scenario.timeline.reservations()[position].run;
                     scenario.overridden.insert(position);
@@ -171,6 +169,22 @@ impl<'a> StopProblem<'a> {
             }
         }
         scenario
+    }
+
+    /// Returns how long a start on `nodes` may have to wait for the victims, and for the attempts that are stopping there.
+    fn find_delay(&self, concessions: &[&Concession<'_>], nodes: &[NodeId]) -> Millis {
+        let PlanInput { state, now, .. } = *self.base.view.input;
+        if self.base.at != now || concessions.is_empty() {
+            return self.base.delay;
+        }
+
+        let graces = concessions.iter().filter_map(|concession| match concession.what {
+            Conceded::Unit { unit, .. } => Some(unit.run.grace),
+            Conceded::Claim(_) => None,
+        });
+        let attempts = nodes.iter().flat_map(|node| state.attempts_on(*node)).map(|(_, attempt)| attempt);
+        let stopping = attempts.filter(|attempt| is_ending(attempt, now));
+        graces.chain(stopping.map(|attempt| attempt.until.since(now))).fold(self.base.delay, Millis::max)
     }
 
     /// Returns `places` if they use every recall among `concessions`, or else other places on `nodes` that do.

@@ -8,7 +8,7 @@ use super::victims::{StopCost, StopRank, StopSeverity, StopUnit, cooldown_ends};
 use super::yielding::{is_fresh_for_move, is_interruptible};
 use crate::command::{Place, StopRule};
 use crate::demand::Demand;
-use crate::ids::{Fence, RunId};
+use crate::ids::{Fence, NodeId, RunId};
 use crate::limits::agreed;
 use crate::mutants::{self, Mutant};
 use crate::plan::assertions::must_exist;
@@ -332,14 +332,16 @@ impl<'a> Challenger<'a> {
             .is_some_and(|nodes| nodes.last_host(&unit.run.need, 1, &own_node).is_some())
     }
 
-    /// Returns what a stop takes from the guarantees of another team. A run that moves keeps what it holds.
+    /// Returns what a stop takes from the guarantees of a team. A run that moves keeps what it holds, and so does a team whose
+    /// challenger takes the victim's place in the guarantee.
     fn find_losses(
         &self,
         unit: &StopUnit<'_>,
         severity: StopSeverity,
         restart_size: usize,
     ) -> TeamLosses<'a> {
-        if severity == StopSeverity::Move || !self.is_of_other_team(unit.id) {
+        let is_forfeited = || severity == StopSeverity::Preempt && !self.uses_guarantee(unit.first().node);
+        if severity == StopSeverity::Move || !(self.is_of_other_team(unit.id) || is_forfeited()) {
             return TeamLosses::default();
         }
         let losses = self.guarantees.find_losses(unit, restart_size);
@@ -402,16 +404,17 @@ impl<'a> Challenger<'a> {
     /// Returns whether the guarantee of the challenger's own team covers `unit`, but would not cover any of the challenger.
     /// Another team could then preempt the challenger, and `unit` would reclaim from that team, in a cycle.
     fn would_forfeit_guarantee(&self, unit: &StopUnit<'_>) -> bool {
-        let PoolInPass { input, pool, .. } = self.view;
         let is_covered = !self.guarantees.find_losses(unit, 0).are_permitted(Overshoot::Forbidden);
-        if !is_covered || self.is_of_other_team(unit.id) {
-            return false;
-        }
+        is_covered && !self.is_of_other_team(unit.id) && !self.uses_guarantee(unit.first().node)
+    }
 
+    /// Returns whether the challenger would hold anything on `node` that teams have guarantees of.
+    fn uses_guarantee(&self, node: NodeId) -> bool {
+        let PoolInPass { input, pool, .. } = self.view;
         let subject = input.state.find_subject(self.id, pool);
-        let holding = input.state.find_holding(self.id, pool, self.demand.need, 1, Some(unit.first().node));
+        let holding = input.state.find_holding(self.id, pool, self.demand.need, 1, Some(node));
         let meter = input.state.run_quota().find_owning_meter(subject.pool, &holding);
-        meter.is_none_or(|meter| meter.measure(&subject, &[holding]) == 0)
+        meter.is_some_and(|meter| meter.measure(&subject, &[holding]) > 0)
     }
 
     /// Applies the pool's `preemption`. A higher band always wins. In the same band a unit stays, unless its team would

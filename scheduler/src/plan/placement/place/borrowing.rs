@@ -61,8 +61,12 @@ impl PoolPlacement<'_, '_> {
         let Some(elastic) = run.elastic() else { return false };
 
         // Other waiting runs go before its further members, so what is free may only seem enough.
-        let is_short =
-            nodes.last_host(&run.need, elastic.settings.max.into(), &self.unplaced.excluded).is_none();
+        let demand = run.demand();
+        let scenario = self.to_claim_scenario();
+        let count_places =
+            |(node, _)| scenario.count_places(Eligibility::new(id, &demand), &demand, node, &[]);
+        let free = self.list_free_hosts(run).into_iter().map(count_places).fold(0, u32::saturating_add);
+        let is_short = free < elastic.settings.max;
         let first = self.find_gathering_end(run).filter(|_| is_short);
         let batch = self.find_batch_end(run).filter(|_| is_short || self.queue.runs() > 1);
         let Some(until) = first.max(batch).filter(|until| self.input.now < *until) else { return false };

@@ -51,8 +51,13 @@ impl Challenger<'_> {
             return true;
         }
 
-        // The other run's GPUs may be its team's own, so it stays unless CPUs or memory are short.
+        // The other run's GPUs may be its team's own, so it stays unless CPUs or memory are short. A run that grows
+        // frees those of its present members.
         let members = self.demand.members.min(size.gpu_milli / each.gpu_milli);
-        node.free.times(&Resources { gpu_milli: 0, ..each }) < members.into()
+        let growing = state
+            .attempts_on(other.node)
+            .filter(|(_, own)| own.slot.run == self.id && self.run.elastic().is_some());
+        node.free.times(&Resources { gpu_milli: 0, ..each }).saturating_add(growing.count() as u64)
+            < members.into()
     }
 }
