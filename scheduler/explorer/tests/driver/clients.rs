@@ -296,7 +296,10 @@ impl<'a> CaseDriver<'a> {
         while let Some(ended) =
             self.cluster.bookings.iter().position(|booking| booking.until <= self.cluster.now)
         {
-            self.cluster.bookings.remove(ended);
+            let booking = self.cluster.bookings.remove(ended);
+            if self.cluster.units.iter().any(|unit| unit.gpus().overlaps(booking.gpus)) {
+                self.cluster.exemption_ended = self.cluster.now;
+            }
             self.booking_names.remove(ended);
         }
     }

@@ -38,6 +38,8 @@ pub(crate) struct TinyCluster {
     pub(crate) max_running: Option<u32>,
     /// The last time at which a client has changed a quota or that limit.
     pub(crate) quota_changed: Seconds,
+    /// The last time at which a booking has ended under a unit, which may have started there without quota.
+    pub(crate) exemption_ended: Seconds,
     pub(crate) bookings: Vec<TinyBooking>,
     /// The runs, in order of submission.
     pub(crate) runs: Vec<TinyRun>,

@@ -280,7 +280,9 @@ impl TinyCluster {
                 });
             }
             let borrowed = self.count_borrowed(team).saturating_sub(recalled);
-            lost <= borrowed || (is_owner && lost < borrowed + largest)
+            let clears_node = ways.iter().any(|way| way.unit.gpus().overlaps(self.for_one_user));
+            let is_one_victim = lost == largest || !clears_node || reading == RuleReading::May;
+            lost <= borrowed || (is_owner && is_one_victim && lost < borrowed + largest)
         })
     }
 

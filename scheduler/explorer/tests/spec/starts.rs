@@ -85,7 +85,7 @@ impl TinyCluster {
         if self.quota_changed >= claim.since {
             self.max_running = None;
         }
-        if self.quota_changed >= claim.since || self.units.iter().any(is_booked) {
+        if self.quota_changed.max(self.exemption_ended) >= claim.since || self.units.iter().any(is_booked) {
             return self.without_quota();
         }
         for quota in &mut self.teams {
@@ -261,7 +261,7 @@ impl TinyCluster {
     }
 
     /// Returns whether a VM is on its way in or out. Forecasts leave it out, while a reservation may count on its successor.
-    fn is_replacing_vm(&self) -> bool {
+    pub(super) fn is_replacing_vm(&self) -> bool {
         let changing = self.leaving | (self.unready - self.unrented);
         self.nodes.iter().any(|node| self.pools[node.pool].is_rented && node.gpus.overlaps(changing))
     }

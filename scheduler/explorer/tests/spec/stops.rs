@@ -193,12 +193,12 @@ impl TinyCluster {
             self.list_units_of_holder(booking, booking.until).into_iter().map(|run| vec![run]).collect();
         list_selections(&own_units).iter().any(|runs| {
             [booking.gpus, all_booked, GpuSet::ALL].into_iter().any(|within| {
-                // A run cannot use GPUs that are reserved for a run ahead of it.
+                // A run cannot use GPUs that may be reserved for a run ahead of it.
                 let is_kept_out = |run| {
                     !spared.list_placements(run, self.job(run).min_size, RuleReading::Must).any(|gpus| {
                         within.contains(gpus)
                             && spared.rate_start(run, gpus, &spared.with_start(run, gpus))
-                                != StartEffect::Delays
+                                == StartEffect::Harmless
                     })
                 };
                 cleared.fit_together(runs, within, RuleReading::May)
@@ -330,6 +330,12 @@ impl TinyCluster {
 
     /// Returns whether one of the victims could be spared, or could shrink instead of being stopped, as a fact.
     fn find_needless_victim(&self, ways: &[GivingWay<'_>], run: usize, size: u32) -> Option<&'static str> {
+        // What is free may be reserved for a run that waits for the VM's successor.
+        if self.is_replacing_vm()
+            && self.list_waiting().any(|other| other != run && !self.is_surely_ahead(run, other))
+        {
+            return None;
+        }
         ways.iter().enumerate().find_map(|(position, victim)| {
             let others = [&ways[..position], &ways[position + 1..]].concat();
             if self.surely_suffices(&others, run, size)

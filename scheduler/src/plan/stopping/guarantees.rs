@@ -2,6 +2,7 @@
 
 use super::victims::StopUnit;
 use crate::ids::Fence;
+use crate::isolation::Isolation;
 use crate::mutants::{self, Mutant};
 use crate::plan::assertions::must_exist;
 use crate::run_quota::QuotaScope;
@@ -44,6 +45,8 @@ struct AccountLoss {
     borrowed: u64,
     /// The amount that bookings recall. No guarantee prevents that, but it leaves less for other stops.
     recalled: u64,
+    /// Whether a victim is on a node that takes one user at a time.
+    clears_node: bool,
 }
 
 /// What stops take from the accounts in which teams have guarantees.
@@ -62,6 +65,7 @@ impl<'a> TeamLosses<'a> {
                 amount: sum.amount + loss.amount,
                 largest: sum.largest.max(loss.largest),
                 recalled: sum.recalled + loss.recalled,
+                clears_node: sum.clears_node || loss.clears_node,
                 ..*loss
             };
         }
@@ -86,10 +90,13 @@ impl<'a> TeamLosses<'a> {
     pub(super) fn are_permitted(&self, overshoot: Overshoot) -> bool {
         self.0.values().all(|loss| {
             let borrowed = loss.borrowed.saturating_sub(loss.recalled);
-            match overshoot {
-                Overshoot::Forbidden => loss.amount <= borrowed,
-                Overshoot::ByOneVictim => loss.amount <= borrowed || loss.amount < borrowed + loss.largest,
+            if loss.amount <= borrowed {
+                return true;
             }
+
+            // An owner that clears a node leaves room for its team to borrow, so two teams could clear it in turn.
+            let is_one_victim = loss.amount == loss.largest || !loss.clears_node;
+            overshoot == Overshoot::ByOneVictim && is_one_victim && loss.amount < borrowed + loss.largest
         })
     }
 }
@@ -162,6 +169,7 @@ impl<'a> Guarantees<'a> {
                 loss.largest = loss.amount;
             }
             loss.borrowed = used.saturating_sub(nominal);
+            loss.clears_node |= self.state.isolation(member.node) == Isolation::OneUser;
         }
         losses
     }
