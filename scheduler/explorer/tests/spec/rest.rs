@@ -202,11 +202,12 @@ impl TinyCluster {
     }
 
     /// Returns whether a run of `pool` may grow at its next checkpoint. The pool rents and keeps VMs for that, and cannot
-    /// foresee that the run has stopped saving.
+    /// foresee that the run has stopped saving, or that it gains no time from its further members.
     pub(crate) fn awaits_growth(&self, pool: usize) -> bool {
         self.units.iter().any(|unit| {
             let run = &self.runs[unit.run];
-            run.pool == pool && run.has_checkpoint && unit.size() < run.job.max_size
+            let is_late = run.job.time.is_some() && unit.size() > run.job.min_size;
+            run.pool == pool && (run.has_checkpoint || is_late) && unit.size() < run.job.max_size
         })
     }
 

@@ -256,15 +256,12 @@ impl TinyCluster {
         // A guarantee of devices does not cover a run that exceeds their share of the node.
         let exceeds_share = !self.job(run).is_within_share();
         let is_owner = self.is_guaranteed(run, size * self.job(run).gpus_per_member) && !exceeds_share;
-
-        // A run without GPUs cannot take the place of its own team's runs in the guarantee.
-        let is_loss = |way: &&GivingWay<'_>| {
-            self.job(way.unit.run).team != self.job(run).team
-                || (!self.job(run).has_gpus() && way.kind == NoticeKind::Preempt)
-        };
-        (0..TEAMS).all(|team| {
+        if reading == RuleReading::Must && self.makes_own_victim_owner(ways, run, size) {
+            return false;
+        }
+        (0..TEAMS).filter(|team| *team != self.job(run).team).all(|team| {
             let (mut lost, mut largest, mut recalled) = (0, 0, 0);
-            for way in ways.iter().filter(is_loss).filter(|way| self.job(way.unit.run).team == team) {
+            for way in ways.iter().filter(|way| self.job(way.unit.run).team == team) {
                 let per_member = self.weigh_member(way.unit);
                 let exceeds_share =
                     way.kind == NoticeKind::Preempt && self.reclaims_share(way.unit, run, size, reading);
@@ -284,6 +281,21 @@ impl TinyCluster {
             let is_one_victim = lost == largest || !clears_node || reading == RuleReading::May;
             lost <= borrowed || (is_owner && is_one_victim && lost < borrowed + largest)
         })
+    }
+
+    /// Returns whether `run` takes so much less than the runs of its own team that it preempts, that one of them could reclaim
+    /// the rest from another team.
+    fn makes_own_victim_owner(&self, ways: &[GivingWay<'_>], run: usize, size: u32) -> bool {
+        let job = self.job(run);
+        let own = ways
+            .iter()
+            .filter(|way| way.kind == NoticeKind::Preempt && self.job(way.unit.run).team == job.team);
+        let lost: u32 = own.clone().map(|way| self.weigh_member(way.unit) * way.unit.size()).sum();
+        let weights = own.map(|way| self.weigh_member(way.unit) * self.job(way.unit.run).min_size);
+        let kept = self.count_borrowed(job.team) + size * job.gpus_per_member * job.gpu_milli;
+        self.teams[job.team].guarantee > 0
+            && (0..TEAMS).any(|team| team != job.team && self.count_borrowed(team) > 0)
+            && weights.filter(|weight| *weight > 0).min().is_some_and(|smallest| lost >= kept + smallest)
     }
 
     /// Returns the thousandths of GPUs that a team holds beyond its guarantee, without those that it is giving up.

@@ -200,6 +200,14 @@ impl<'a> Unplaced<'a> {
         packed.max(self.apart.min(elements).min(max))
     }
 
+    /// Returns `false` if the unplaced elements outside gangs differ, and some order might pack them on fewer than `nodes`.
+    pub(crate) fn surely_fill(&self, pool: &Pool, nodes: u64) -> bool {
+        self.queue.map(Queue::singles).is_none_or(|singles| {
+            singles.min_nodes(&self.placed, pool.capacity()) >= nodes
+                || singles.without(&self.placed).nth(1).is_none()
+        })
+    }
+
     /// Counts the unplaced elements outside gangs that quota would allow to start on new nodes. Returns `None` if the pool
     /// has no constraints.
     fn count_singles_within_quota(&self) -> Option<NeedCounts> {

@@ -254,6 +254,7 @@ fn is_count_exact(view: PoolInPass<'_>, unplaced: &Unplaced<'_>, wanted: &Wanted
     // on no new node until one has come.
     let reserved: usize = unplaced.timeline.reservations().iter().map(|other| other.future_nodes).sum();
     let lost = count_lost_nodes(view.input, (view.id, view.pool), view.nodes);
+    let coming = view.nodes.pool(view.id).map_or(0, |nodes| nodes.coming().len() as u64);
     let is_uncontested = match unplaced.distant {
         None => unplaced.gangs.is_empty(),
         Some(_) if view.has_just_failed() => false,
@@ -264,6 +265,7 @@ fn is_count_exact(view: PoolInPass<'_>, unplaced: &Unplaced<'_>, wanted: &Wanted
         }
     };
     is_uncontested
+        && unplaced.surely_fill(view.pool, coming + wanted.singles.min(growth))
         && !unplaced.has_gathering
         && unplaced.list_rented_gangs().next().is_none()
         && unplaced.head.is_none()

@@ -171,7 +171,6 @@ fn plan_gang_requests(
     plan: &mut Plan,
 ) -> Vec<GangBatch> {
     let PoolInPass { input, pool, .. } = view;
-    let nodes = view.nodes.pool(view.id);
     let mut gangs = unplaced.walk_gangs(input, pool);
 
     let mut batches = Vec::new();
@@ -185,11 +184,8 @@ fn plan_gang_requests(
     while requests < GANGS_PER_PASS {
         // Find the next gangs for which the largest batch that is still allowed could be enough.
         let max_batch = supply.open.saturating_sub(unmet).max(smallest_unmet - 1).min(supply.open);
-        let is_in_reach = |Demand { need, members, .. }: &Demand| {
-            let new = (supply.coming + max_batch) * u64::from(elements_per_node(pool.capacity(), need));
-            let missing = u64::from(*members).saturating_sub(new);
-            let is_there = |nodes: &PoolNodes| nodes.last_host(need, missing + used, input.silent).is_some();
-            *members <= supply.limit.all() && (missing == 0 || nodes.is_some_and(is_there))
+        let is_in_reach = |demand: &Demand| {
+            demand.members <= supply.limit.all() && may_suffice(view, demand, supply.coming + max_batch, used)
         };
         let Some(equal) = gangs.next(is_in_reach) else { break };
         if !may_request(input, equal.first, plan) {
@@ -223,15 +219,8 @@ fn plan_gang_requests(
                 break;
             }
             requests += usize::from(requested > 0);
-            let (nodes, may_need_more) = (requested, missing < on_empty_nodes);
-            batches.push(GangBatch {
-                gangs: equal,
-                nodes,
-                is_granted,
-                may_need_more,
-                may_claim,
-                claimant: None,
-            });
+            let (nodes, may_need_more, claimant) = (requested, missing < on_empty_nodes, None);
+            batches.push(GangBatch { gangs: equal, nodes, is_granted, may_need_more, may_claim, claimant });
 
             // A batch beyond the current quota may be refused, so it takes nothing from later gangs.
             if !is_granted {
@@ -249,6 +238,15 @@ fn plan_gang_requests(
 
     plan.steps += gangs.steps;
     batches
+}
+
+/// Returns whether `new_nodes` and the free places beyond the `used` ones could hold `demand`.
+fn may_suffice(view: PoolInPass<'_>, demand: &Demand, new_nodes: u64, used: u64) -> bool {
+    let new = new_nodes * u64::from(elements_per_node(view.pool.capacity(), &demand.need));
+    let missing = u64::from(demand.members).saturating_sub(new);
+    let is_there =
+        |nodes: &PoolNodes| nodes.last_host(&demand.need, missing + used, view.input.silent).is_some();
+    missing == 0 || view.nodes.pool(view.id).is_some_and(is_there)
 }
 
 /// Returns how many members of `gangs` fit on a node that the pool creates.

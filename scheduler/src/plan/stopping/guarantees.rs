@@ -47,6 +47,10 @@ struct AccountLoss {
     recalled: u64,
     /// Whether a victim is on a node that takes one user at a time.
     clears_node: bool,
+    /// In the challenger's own team, the amount that the challenger takes in place of its victims.
+    inherited: Option<u64>,
+    /// The least amount with which a victim could start again.
+    smallest: u64,
 }
 
 /// What stops take from the accounts in which teams have guarantees.
@@ -60,8 +64,12 @@ impl<'a> TeamLosses<'a> {
 
     pub(super) fn add(&mut self, other: &TeamLosses<'a>) {
         for (account, loss) in &other.0 {
-            let sum = self.0.entry(*account).or_default();
+            let sum = self
+                .0
+                .entry(*account)
+                .or_insert(AccountLoss { smallest: u64::MAX, ..AccountLoss::default() });
             *sum = AccountLoss {
+                smallest: sum.smallest.min(loss.smallest),
                 amount: sum.amount + loss.amount,
                 largest: sum.largest.max(loss.largest),
                 recalled: sum.recalled + loss.recalled,
@@ -75,6 +83,14 @@ impl<'a> TeamLosses<'a> {
     pub(super) fn into_recalled(mut self) -> TeamLosses<'a> {
         for loss in self.0.values_mut() {
             *loss = AccountLoss { amount: 0, largest: 0, recalled: loss.amount, ..*loss };
+        }
+        self
+    }
+
+    /// Returns the losses of one unit, as caused by a run of the same team that takes `amount` in its place.
+    pub(super) fn into_inherited(mut self, amount: u64) -> TeamLosses<'a> {
+        for loss in self.0.values_mut() {
+            *loss = AccountLoss { inherited: Some(amount), smallest: loss.largest, ..*loss };
         }
         self
     }
@@ -94,6 +110,11 @@ impl<'a> TeamLosses<'a> {
                 return true;
             }
 
+            // A victim that came back as an owner would stop a borrower, which may outrank the challenger, and so on in a cycle.
+            if let Some(inherited) = loss.inherited {
+                return loss.amount < borrowed + inherited + loss.smallest;
+            }
+
             // An owner that clears a node leaves room for its team to borrow, so two teams could clear it in turn.
             let is_one_victim = loss.amount == loss.largest || !loss.clears_node;
             overshoot == Overshoot::ByOneVictim && is_one_victim && loss.amount < borrowed + loss.largest
@@ -109,6 +130,8 @@ pub(super) struct Guarantees<'a> {
     staying: RunQuotas,
     /// The attempts on owned GPUs that their team's guarantee does not cover. It covers the oldest attempts.
     uncovered: OnceCell<BTreeSet<Fence>>,
+    /// The teams of those attempts.
+    borrowers: OnceCell<BTreeSet<String>>,
 }
 
 impl<'a> Guarantees<'a> {
@@ -121,7 +144,7 @@ impl<'a> Guarantees<'a> {
                 state.refund_attempt(&mut staying, attempt, state.moment());
             }
         }
-        Guarantees { state, has_owners, staying, uncovered: OnceCell::new() }
+        Guarantees { state, has_owners, staying, uncovered: OnceCell::new(), borrowers: OnceCell::new() }
     }
 
     /// Returns what `attempt` holds of resources that have owners, or `None` if it holds none.
@@ -181,6 +204,15 @@ impl<'a> Guarantees<'a> {
         }
         let uncovered = self.uncovered.get_or_init(|| self.list_uncovered());
         unit.members.iter().any(|(fence, _)| uncovered.contains(fence))
+    }
+
+    /// Returns whether any team but `team` holds owned GPUs beyond its guarantee.
+    pub(super) fn has_borrower_besides(&self, team: &str) -> bool {
+        let find_team =
+            |fence: &Fence| Some(self.state.find_charge(self.state.attempt(*fence)?)?.0.team.to_owned());
+        let list_teams =
+            || self.uncovered.get_or_init(|| self.list_uncovered()).iter().filter_map(find_team).collect();
+        self.has_owners && self.borrowers.get_or_init(list_teams).iter().any(|other| other != team)
     }
 
     /// Adds up each team's attempts from the oldest on, and lists those with which it exceeds its guarantee of GPUs.

@@ -332,20 +332,27 @@ impl<'a> Challenger<'a> {
             .is_some_and(|nodes| nodes.last_host(&unit.run.need, 1, &own_node).is_some())
     }
 
-    /// Returns what a stop takes from the guarantees of a team. A run that moves keeps what it holds, and so does a team whose
-    /// challenger takes the victim's place in the guarantee.
+    /// Returns what a stop takes from the guarantees of a team. A run that moves keeps what it holds.
     fn find_losses(
         &self,
         unit: &StopUnit<'_>,
         severity: StopSeverity,
         restart_size: usize,
     ) -> TeamLosses<'a> {
-        let is_forfeited = || severity == StopSeverity::Preempt && !self.uses_guarantee(unit.first().node);
-        if severity == StopSeverity::Move || !(self.is_of_other_team(unit.id) || is_forfeited()) {
+        if severity == StopSeverity::Move {
             return TeamLosses::default();
         }
-        let losses = self.guarantees.find_losses(unit, restart_size);
-        if severity == StopSeverity::Recall { losses.into_recalled() } else { losses }
+        if self.is_of_other_team(unit.id) {
+            let losses = self.guarantees.find_losses(unit, restart_size);
+            return if severity == StopSeverity::Recall { losses.into_recalled() } else { losses };
+        }
+
+        // What a team's runs take from each other matters only if a victim could reclaim it from another team.
+        let team = self.view.input.state.find_subject(self.id, self.view.pool).team;
+        if severity != StopSeverity::Preempt || !self.guarantees.has_borrower_besides(team) {
+            return TeamLosses::default();
+        }
+        self.guarantees.find_losses(unit, 0).into_inherited(self.measure_owned_use(unit.first().node))
     }
 
     /// Returns whether `concession` recalls booked resources that the challenger leaves unused in `places`. A booking gives
@@ -405,16 +412,17 @@ impl<'a> Challenger<'a> {
     /// Another team could then preempt the challenger, and `unit` would reclaim from that team, in a cycle.
     fn would_forfeit_guarantee(&self, unit: &StopUnit<'_>) -> bool {
         let is_covered = !self.guarantees.find_losses(unit, 0).are_permitted(Overshoot::Forbidden);
-        is_covered && !self.is_of_other_team(unit.id) && !self.uses_guarantee(unit.first().node)
+        is_covered && !self.is_of_other_team(unit.id) && self.measure_owned_use(unit.first().node) == 0
     }
 
-    /// Returns whether the challenger would hold anything on `node` that teams have guarantees of.
-    fn uses_guarantee(&self, node: NodeId) -> bool {
+    /// Returns how much the challenger would hold of what teams have guarantees of, on nodes like `node`.
+    fn measure_owned_use(&self, node: NodeId) -> u64 {
         let PoolInPass { input, pool, .. } = self.view;
         let subject = input.state.find_subject(self.id, pool);
-        let holding = input.state.find_holding(self.id, pool, self.demand.need, 1, Some(node));
+        let holding =
+            input.state.find_holding(self.id, pool, self.demand.need, self.demand.members, Some(node));
         let meter = input.state.run_quota().find_owning_meter(subject.pool, &holding);
-        meter.is_some_and(|meter| meter.measure(&subject, &[holding]) > 0)
+        meter.map_or(0, |meter| meter.measure(&subject, &[holding]))
     }
 
     /// Applies the pool's `preemption`. A higher band always wins. In the same band a unit stays, unless its team would

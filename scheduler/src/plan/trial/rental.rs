@@ -134,7 +134,10 @@ impl PlacementTrial<'_> {
 
         self.request(pool, count)?;
         self.delete_released_nodes(pool);
-        let mut started = self.await_nodes(pool, order)?;
+
+        // The next pass may start more at once, and take quota that the new nodes were meant for.
+        let mut started = if order == BootOrder::InTurn { self.settle(pool)? } else { Vec::new() };
+        started.extend(self.await_nodes(pool, order)?);
         let (on_last, last) = self.place_until_rest(pool)?;
         started.extend(on_last);
 
