@@ -267,7 +267,7 @@ impl StopStage<'_> {
             return TurnResult::NextRun;
         }
         if let Some(proposed) = self.count_missing_nodes(&progress.base, challenger, units)
-            && let nodes @ 1.. = self.count_used_nodes(challenger.id, proposed, plan)
+            && let nodes @ 1.. = self.count_used_nodes(&progress.base, challenger, units, proposed, plan)
         {
             return TurnResult::NeedsNodes(nodes);
         }

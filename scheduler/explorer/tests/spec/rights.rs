@@ -283,15 +283,17 @@ impl TinyCluster {
         })
     }
 
-    /// Returns whether `run` takes so much less than the runs of its own team that it preempts, that one of them could reclaim
+    /// Returns whether `run` takes so much less than the runs of its own team that it stops, that one of them could reclaim
     /// the rest from another team.
     fn makes_own_victim_owner(&self, ways: &[GivingWay<'_>], run: usize, size: u32) -> bool {
         let job = self.job(run);
-        let own = ways
-            .iter()
-            .filter(|way| way.kind == NoticeKind::Preempt && self.job(way.unit.run).team == job.team);
-        let lost: u32 = own.clone().map(|way| self.weigh_member(way.unit) * way.unit.size()).sum();
-        let weights = own.map(|way| self.weigh_member(way.unit) * self.job(way.unit.run).min_size);
+        let is_loss = |way: &&GivingWay<'_>| !matches!(way.kind, NoticeKind::Move | NoticeKind::Booking);
+        let own = ways.iter().filter(is_loss).filter(|way| self.job(way.unit.run).team == job.team);
+        let lost: u32 =
+            own.clone().map(|way| self.weigh_member(way.unit) * (way.unit.size() - way.restart_size)).sum();
+        let count_returning =
+            |way: &GivingWay<'_>| if way.restart_size > 0 { 1 } else { self.job(way.unit.run).min_size };
+        let weights = own.map(|way| self.weigh_member(way.unit) * count_returning(way));
         let kept = self.count_borrowed(job.team) + size * job.gpus_per_member * job.gpu_milli;
         self.teams[job.team].guarantee > 0
             && (0..TEAMS).any(|team| team != job.team && self.count_borrowed(team) > 0)

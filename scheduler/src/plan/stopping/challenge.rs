@@ -228,9 +228,17 @@ impl StopStage<'_> {
         coming.saturating_sub(claimed.sum()) as u64
     }
 
-    /// Returns on how many of the `proposed` new nodes the run `id` starts, after the stops that a pass makes once they are
-    /// ready. The solver may find that its victims' places will do.
-    pub(super) fn count_used_nodes(&self, id: RunId, proposed: u64, plan: &Plan) -> u64 {
+    /// Returns on how many of the `proposed` new nodes `challenger` starts, after the stops that a pass makes once they are
+    /// ready. It needs none if the places of those victims will do.
+    pub(super) fn count_used_nodes(
+        &self,
+        base: &PoolScenario<'_>,
+        challenger: &Challenger<'_>,
+        units: &[StopUnit<'_>],
+        proposed: u64,
+        plan: &Plan,
+    ) -> u64 {
+        let id = challenger.id;
         let PoolInPass { input, id: pool, nodes, .. } = self.view;
         let coming = self.count_unclaimed_coming();
         let Some(queues) = self.queues.filter(|_| proposed > coming) else { return proposed };
@@ -244,12 +252,21 @@ impl StopStage<'_> {
         };
 
         let mut used = BTreeSet::new();
+        let mut stops = Vec::new();
         for command in trial.plan_stops(pool).commands {
             if let PlanCommand::Rearrange(decision) = command
                 && decision.by == Some(id)
             {
                 used.extend(decision.claims.iter().flat_map(|(_, places)| places).map(|place| place.node));
+                stops.extend(decision.stops);
             }
+        }
+
+        if let Ok(ChallengeResult::Needs(at_once)) =
+            self.challenge(base, challenger, units, ChallengeScope::WholePool, &mut Plan::default())
+            && at_once.stops.iter().all(|stop| stop.rule != StopRule::Shrink && stops.contains(stop))
+        {
+            return 0;
         }
         used.retain(|node| input.state.node(*node).is_none_or(|node| !node.is_ready()));
         used.len() as u64

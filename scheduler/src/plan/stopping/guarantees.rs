@@ -49,7 +49,7 @@ struct AccountLoss {
     clears_node: bool,
     /// In the challenger's own team, the amount that the challenger takes in place of its victims.
     inherited: Option<u64>,
-    /// The least amount with which a victim could start again.
+    /// The least amount with which a victim could start or grow again.
     smallest: u64,
 }
 

@@ -349,10 +349,12 @@ impl<'a> Challenger<'a> {
 
         // What a team's runs take from each other matters only if a victim could reclaim it from another team.
         let team = self.view.input.state.find_subject(self.id, self.view.pool).team;
-        if severity != StopSeverity::Preempt || !self.guarantees.has_borrower_besides(team) {
+        if severity == StopSeverity::Recall || !self.guarantees.has_borrower_besides(team) {
             return TeamLosses::default();
         }
-        self.guarantees.find_losses(unit, 0).into_inherited(self.measure_owned_use(unit.first().node))
+        self.guarantees
+            .find_losses(unit, restart_size)
+            .into_inherited(self.measure_owned_use(unit.first().node))
     }
 
     /// Returns whether `concession` recalls booked resources that the challenger leaves unused in `places`. A booking gives

@@ -151,6 +151,17 @@ fn list_waiting<'a>(state: &'a State, id: PoolId, pool: &Pool, now: Now) -> Vec<
     waiting.filter(|(run, _)| !quota.forbids(state, *run, pool)).collect()
 }
 
+/// Returns the size of the run that will stop others for their slots once its nodes are ready. The explorer checks that it does.
+fn count_members_after_stops(commands: &[Command], id: PoolId) -> u32 {
+    let find_members = |command: &Command| match command {
+        Command::Plan(PlanCommand::ClaimQuota { pool, elements, is_for_stops: true, .. }) if *pool == id => {
+            Some(*elements)
+        }
+        _ => None,
+    };
+    commands.iter().find_map(find_members).unwrap_or(0)
+}
+
 /// Returns the size of the largest run that is at a limit, and could get its quota from runs that share an account with it
 /// and can be stopped. The pool rents nodes for such a run before it stops any.
 fn count_members_at_limit(state: &State, id: PoolId, pool: &Pool, now: Now) -> u32 {
@@ -267,7 +278,8 @@ fn judge(commands: &[Command], state: &State, context: &PassContext<'_>, wall: W
             missing + u64::from(count_missing_members(state, id)) + count_arrivals(commands, state, id, pool);
         let is_unneeded = || {
             let at_limit = count_members_at_limit(state, id, pool, Now { time: now, wall });
-            u64::from(requests) > missing + u64::from(at_limit)
+            let for_slots = if all_taken { count_members_after_stops(commands, id) } else { 0 };
+            u64::from(requests) > missing + u64::from(at_limit.max(for_slots))
         };
         let max = pool.settings.max_instances.saturating_sub(nodes.len() as u32);
         let has_gang = !gangs.is_empty() || count_arrivals(commands, state, id, pool) > 1;
