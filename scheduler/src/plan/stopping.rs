@@ -91,7 +91,7 @@ pub(super) struct StopEffects {
     pub(super) claims: Vec<(RunId, Vec<Place>)>,
     /// The number of new nodes that a gang needs in addition to its victims' places. They are requested first.
     pub(super) missing_nodes: u64,
-    /// That gang.
+    /// The run that lacks those nodes.
     pub(super) lacking_run: Option<RunId>,
 }
 

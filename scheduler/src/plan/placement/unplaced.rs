@@ -103,7 +103,7 @@ pub(crate) struct Unplaced<'a> {
     pub(crate) elastic_nodes: u64,
     /// How many such nodes a run needs in addition to its victims' places.
     pub(crate) nodes_for_stops: u64,
-    /// That run.
+    /// The run for whose stops those nodes are rented.
     pub(crate) run_for_stops: Option<RunId>,
 }
 

@@ -191,7 +191,7 @@ fn has_tried_rental(state: &State, batches: &[GangBatch]) -> bool {
 /// Takes their nodes from the gangs of `batches` that start on those which are coming already, and so would not wait for more.
 fn drop_served_gangs(state: &State, mut trial: PlacementTrial<'_>, pool: PoolId, batches: &mut [GangBatch]) {
     restore_pin(state, &mut trial, pool, batches);
-    trial.await_nodes(pool, BootOrder::Together);
+    trial.wait_for_nodes(pool, BootOrder::Together);
     let mut started = list_unclaimed(state, &trial.settle(pool).unwrap_or_default());
     for equal in batches.chunk_by_mut(|one, other| one.gangs.first == other.gangs.first) {
         let served = take_equal(state, &mut started, equal[0].gangs).len();

@@ -41,7 +41,7 @@ impl PlacementTrial<'_> {
 
     /// Lets time pass until the requested nodes of `pool` are ready. By then a run may no longer end before a reservation or a
     /// booking, and another may be overdue. Returns the starts before the last nodes came.
-    pub(in crate::plan) fn await_nodes(
+    pub(in crate::plan) fn wait_for_nodes(
         &mut self,
         pool: PoolId,
         order: BootOrder,
@@ -137,7 +137,7 @@ impl PlacementTrial<'_> {
 
         // The next pass may start more at once, and take quota that the new nodes were meant for.
         let mut started = if order == BootOrder::InTurn { self.settle(pool)? } else { Vec::new() };
-        started.extend(self.await_nodes(pool, order)?);
+        started.extend(self.wait_for_nodes(pool, order)?);
         let (on_last, last) = self.place_until_rest(pool)?;
         started.extend(on_last);
 
