@@ -9,9 +9,9 @@ use crate::state::quota::{Level, Now, Quota, Standing};
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BinaryHeap};
 
-/// A request's rank within its workspace: the share, then the vCPUs that the pool already has, which breaks ties
-/// between pools of one team.
-type RequestRank = (Level, u64);
+/// A request's rank within its workspace: whether it is only for growth, the share, then the vCPUs that the pool already has,
+/// which breaks ties between pools of one team. Growth would otherwise take the quota that was freed for a larger node.
+type RequestRank = (bool, Level, u64);
 
 /// A priority queue of open node requests in fair-share order. A grant can only move other requests back, so an
 /// outdated rank is corrected lazily, when its request reaches the front.
@@ -64,7 +64,7 @@ impl FairShareOrder {
     }
 
     fn rank(&mut self, at: usize, quota: &Quota) -> RequestRank {
-        (self.compute_standing(at, quota).own, self.requests[at].has)
+        (self.requests[at].is_for_growth, self.compute_standing(at, quota).own, self.requests[at].has)
     }
 
     fn compute_standing(&mut self, at: usize, quota: &Quota) -> Standing {

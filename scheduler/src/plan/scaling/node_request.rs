@@ -36,6 +36,8 @@ pub(crate) struct NodeRequest {
     pub(crate) claimants: Vec<(RunId, u32)>,
     /// Whether the nodes help only together with runs that are stopped once they are ready.
     pub(crate) is_for_stops: bool,
+    /// Whether all the nodes are for the further members of elastic runs.
+    pub(crate) is_for_growth: bool,
 }
 
 impl NodeRequest {
@@ -71,6 +73,7 @@ impl NodeRequest {
             gang: None,
             claimants: Vec::new(),
             is_for_stops: false,
+            is_for_growth: false,
         }
     }
 

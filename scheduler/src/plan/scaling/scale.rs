@@ -333,6 +333,7 @@ fn list_requests(
             unclaimed: wanted.elastic,
             claimants: Vec::from_iter(challenger),
             is_for_stops: challenger.is_some(),
+            is_for_growth: wanted.elastic == wanted.optional,
             ..request(wanted.optional, 1)
         });
     }
