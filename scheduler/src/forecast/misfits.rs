@@ -187,7 +187,9 @@ fn list_required_labels(state: &State, id: RunId) -> Vec<String> {
 pub(super) fn list_node_conditions(state: &State, id: RunId) -> Vec<String> {
     let is_part = |name: &&str| {
         let options = state.run(id).map(|run| state.pool_options(run.pool));
-        options.is_some_and(|options| options.partitions.get(*name).is_some_and(|it| !it.machines.is_empty()))
+        options.is_some_and(|options| {
+            options.partitions.get(*name).is_some_and(|partition| !partition.machines.is_empty())
+        })
     };
     let partition = state.settings(id).and_then(|settings| settings.find_partition()).filter(is_part);
     let mut conditions = list_required_labels(state, id);

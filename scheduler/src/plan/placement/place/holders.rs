@@ -140,7 +140,7 @@ impl PoolPlacement<'_, '_> {
         let view = PoolInPass { input: self.input, id: self.id, pool: self.pool, nodes: self.nodes };
         let Some(waiting) = must_exist(self.input.state.run(run)) else { return false };
 
-        // A later run that collected resources would take them from the first, whose turn in the pool's queue is still to come.
+        // A later run that collected resources would take them before the first gets its turn in the pool's queue.
         let is_first = self.holder_turn.is_some_and(|turn| !turn.has_reservation);
         let is_overdue = is_first && self.is_overdue(waiting.queued.after(self.input.limits.patience));
 

@@ -157,8 +157,9 @@ impl State {
         let is_out_of_quota = self.quota.room(&account, vcpu, self.moment()) == 0;
         let known = self.find_pool(workspace, &choice.name);
         let is_drained = known.is_some_and(|(id, _)| self.pool_drain(id).is_some());
-        let is_too_low =
-            |key: &QuotaKey| self.quota.allowance(key).and_then(|it| it.most()).is_some_and(|max| max < vcpu);
+        let is_too_low = |key: &QuotaKey| {
+            self.quota.allowance(key).and_then(|allowance| allowance.most()).is_some_and(|max| max < vcpu)
+        };
         SizeObstacles {
             exceeds_quota: is_out_of_quota && account.keys().iter().any(is_too_low),
             is_drained,
