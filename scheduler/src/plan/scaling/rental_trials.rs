@@ -123,13 +123,11 @@ pub(super) fn choose_rentals(
 
         // If a trial cannot tell, the counts stand.
         let count = for_gangs + for_singles + wanted.elastic;
-        let mut trial = fork();
-        restore_pin(input.state, &mut trial, id, &wanted.gangs);
         let mut outcome = None;
         if has_rental {
-            let Some(together) = trial.clone().try_rental(id, count, BootOrder::Together) else {
-                return wanted;
-            };
+            let mut trial = fork();
+            restore_pin(input.state, &mut trial, id, &wanted.gangs);
+            let Some(together) = trial.try_rental(id, count, BootOrder::Together) else { return wanted };
             if !assign_gangs(input, &mut wanted.gangs, &together.started, &mut corrections) {
                 continue;
             }
@@ -138,6 +136,8 @@ pub(super) fn choose_rentals(
 
         // Other runs get what the gangs' claims leave of each node, as it becomes ready.
         if !has_rental || (is_in_doubt && supply.coming + count <= BootOrder::MAX_TURNS) {
+            let mut trial = fork();
+            restore_pin(input.state, &mut trial, id, &wanted.gangs);
             trial.apply(predict_commands(view, unplaced, &wanted.gangs));
             outcome = trial.try_rental(id, count, BootOrder::InTurn);
         }

@@ -1,6 +1,6 @@
 //! Plays a rental in a trial: the nodes boot, the pool's runs start, and some nodes may stay unused.
 
-use super::PlacementTrial;
+use super::{PlacementTrial, is_limited};
 use crate::command::{Command, Observation, PlanCommand};
 use crate::ids::{NodeId, PoolId, RunId};
 use crate::index::{NeedCounts, PoolNodes};
@@ -136,7 +136,10 @@ impl PlacementTrial<'_> {
         self.delete_released_nodes(pool);
 
         // The next pass may start more at once, and take quota that the new nodes were meant for.
-        let mut started = if order == BootOrder::InTurn { self.settle(pool)? } else { Vec::new() };
+        let mut started = Vec::new();
+        if order == BootOrder::InTurn && is_limited(&self.state, self.state.pool(pool)?) {
+            started = self.settle(pool)?;
+        }
         started.extend(self.wait_for_nodes(pool, order)?);
         let (on_last, last) = self.place_until_rest(pool)?;
         started.extend(on_last);

@@ -67,8 +67,8 @@ impl PoolPlacement<'_, '_> {
             |(node, _)| scenario.count_places(Eligibility::new(id, &demand), &demand, node, &[]);
         let free = self.list_free_hosts(run).into_iter().map(count_places).fold(0, u32::saturating_add);
         let is_short = free < elastic.settings.max;
-        let first = self.find_gathering_end(run).filter(|_| is_short);
-        let batch = self.find_batch_end(run).filter(|_| is_short || self.queue.runs() > 1);
+        let first = if is_short { self.find_gathering_end(run) } else { None };
+        let batch = if is_short || self.queue.runs() > 1 { self.find_batch_end(run) } else { None };
         let Some(until) = first.max(batch).filter(|until| self.input.now < *until) else { return false };
         plan.look_again_at(until);
         true
