@@ -316,10 +316,8 @@ fn list_requests(
 ) -> Vec<NodeRequest> {
     let mut requests = Vec::new();
     for batch in wanted.gangs {
-        requests.push(NodeRequest {
-            gang: batch.claimant.filter(|_| batch.may_claim),
-            ..request(batch.nodes, batch.nodes)
-        });
+        let gang = if batch.may_claim { batch.claimant } else { None };
+        requests.push(NodeRequest { gang, ..request(batch.nodes, batch.nodes) });
     }
     if wanted.singles > 0 {
         let claimants = Vec::from_iter(wanted.claimants);

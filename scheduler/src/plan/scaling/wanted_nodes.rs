@@ -184,9 +184,7 @@ fn plan_gang_requests(
     while requests < GANGS_PER_PASS {
         // Find the next gangs for which the largest batch that is still allowed could be enough.
         let max_batch = supply.open.saturating_sub(unmet).max(smallest_unmet - 1).min(supply.open);
-        let is_in_reach = |demand: &Demand| {
-            demand.members <= supply.limit.all() && may_suffice(view, demand, supply.coming + max_batch, used)
-        };
+        let is_in_reach = |demand: &Demand| may_suffice(view, demand, supply, max_batch, used);
         let Some(equal) = gangs.next(is_in_reach) else { break };
         if !may_request(input, equal.first, plan) {
             continue;
@@ -219,8 +217,14 @@ fn plan_gang_requests(
                 break;
             }
             requests += usize::from(requested > 0);
-            let (nodes, may_need_more, claimant) = (requested, missing < on_empty_nodes, None);
-            batches.push(GangBatch { gangs: equal, nodes, is_granted, may_need_more, may_claim, claimant });
+            batches.push(GangBatch {
+                gangs: equal,
+                nodes: requested,
+                is_granted,
+                may_need_more: missing < on_empty_nodes,
+                may_claim,
+                claimant: None,
+            });
 
             // A batch beyond the current quota may be refused, so it takes nothing from later gangs.
             if !is_granted {
@@ -240,9 +244,14 @@ fn plan_gang_requests(
     batches
 }
 
-/// Returns whether `new_nodes` and the free places beyond the `used` ones could hold `demand`.
-fn may_suffice(view: PoolInPass<'_>, demand: &Demand, new_nodes: u64, used: u64) -> bool {
-    let new = new_nodes * u64::from(elements_per_node(view.pool.capacity(), &demand.need));
+/// Returns whether `supply` has the slots for `demand`, and room on its coming nodes, a `batch` of new ones, and the free
+/// places beyond the `used` ones.
+fn may_suffice(view: PoolInPass<'_>, demand: &Demand, supply: &NodeSupply, batch: u64, used: u64) -> bool {
+    if demand.members > supply.limit.all() {
+        return false;
+    }
+
+    let new = (supply.coming + batch) * u64::from(elements_per_node(view.pool.capacity(), &demand.need));
     let missing = u64::from(demand.members).saturating_sub(new);
     let is_there =
         |nodes: &PoolNodes| nodes.last_host(&demand.need, missing + used, view.input.silent).is_some();
