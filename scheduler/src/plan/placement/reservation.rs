@@ -357,14 +357,14 @@ impl<'a> StartSearch<'a> {
         let at = scenario.at;
 
         // Without quota, only a holder can start, within its bookings.
-        let has_quota = scenario.has_quota(&who, demand);
-        if !has_quota && !self.timeline.is_holder(self.view.input.state, who.run, at) {
+        if !scenario.has_quota(&who, demand) && !self.timeline.is_holder(self.view.input.state, who.run, at) {
             return None;
         }
 
-        // A scenario has no future nodes, so it cannot check a start that needs them.
+        // A scenario has no future nodes, so it can check only the quota of a start that needs them.
         let preferred = self.try_start(at, hosts.keys());
-        if has_quota && preferred.as_ref().is_some_and(|start| start.future_nodes > 0) {
+        let needs_new_nodes = preferred.as_ref().is_some_and(|start| start.future_nodes > 0);
+        if needs_new_nodes && scenario.has_quota_on_new_nodes(&who, demand) {
             return preferred;
         }
 
@@ -435,14 +435,13 @@ impl<'a> StartSearch<'a> {
         let ReservationRequest { demand, who, scenario, .. } = self.request;
         let start = self.assign(Millis::NEVER, self.list_closest_hosts(horizon))?.with_horizon(horizon);
 
-        // A scenario has no future nodes, so it cannot check a start that needs them.
+        // Collecting resources is futile if quota would not allow the run on them even once they are free.
         let Some(scenario) = scenario else { return Some(start) };
-        if start.future_nodes > 0 {
+        let empty = scenario.clone().stop_finite();
+        if start.future_nodes > 0 && empty.has_quota_on_new_nodes(&who, demand) {
             return Some(start);
         }
 
-        // Collecting resources is futile if quota would not allow the run on them even once they are free.
-        let empty = scenario.clone().stop_finite();
         let nodes = start.list_nodes();
         let places = empty
             .fit(who, demand, &nodes)
@@ -452,7 +451,7 @@ impl<'a> StartSearch<'a> {
         // Reserve exactly these places if they lie on other nodes, or if the GPUs of a node differ.
         let is_mixed = nodes.iter().any(|node| self.view.input.state.find_gpu_names(*node).is_mixed());
         if is_mixed || places.iter().any(|place| !nodes.contains(&place.node)) {
-            return Some(PlannedStart { nodes: count_by_node(&places), places, ..start });
+            return Some(PlannedStart { nodes: count_by_node(&places), places, future_nodes: 0, ..start });
         }
         Some(start)
     }
