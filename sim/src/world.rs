@@ -241,12 +241,14 @@ impl SimulatedWorld {
         }
     }
 
-    /// Returns whether `leader` can exchange messages with a majority of the voters. If it cannot, it commits nothing, but
-    /// delayed copies of old responses can still keep it in office.
+    /// Returns whether `leader` can exchange messages with a majority of voters that store its entries. If it cannot, it commits
+    /// nothing, but delayed copies of old responses, or a voter that has no room for a snapshot, can still keep it in office.
     fn reaches_majority(&self, leader: u64) -> bool {
         let is_reached = |voter: &&u64| {
             let [from, to] = [leader, **voter].map(SimulatedHost::Controller);
-            from == to || !(self.network.is_cut(from, to) || self.network.is_jammed(from, to))
+            let may_store =
+                self.controllers.get(voter).is_some_and(|voter| voter.is_up() && !voter.disk_full);
+            from == to || (may_store && !self.network.is_cut(from, to) && !self.network.is_jammed(from, to))
         };
         2 * self.members.voters.iter().filter(is_reached).count() > self.members.voters.len()
     }
