@@ -1,7 +1,6 @@
 //! Runs that move to a fallback pool because their pool gets no node.
 
 use crate::manual_cluster::{ManualCluster, pool, run, vcpu};
-use tidegate_scheduler::Limits;
 use tidegate_scheduler::command::{ClientCommand, PoolSettings, RunLimits, Scheduling, Submit};
 use tidegate_scheduler::event::What;
 use tidegate_scheduler::forecast::{self, Blocker, Fork, IndexedFork};
@@ -9,9 +8,10 @@ use tidegate_scheduler::ids::NodeId;
 use tidegate_scheduler::job::RunSetting;
 use tidegate_scheduler::message::End;
 use tidegate_scheduler::plan::MoveObstacle;
-use tidegate_scheduler::policy::{Gang, PoolOptions, PoolPolicy, Preemption, Scarcity};
+use tidegate_scheduler::policy::{Gang, PoolOptions, PoolPolicy, Preemption, Scarcity, Topology};
 use tidegate_scheduler::resources::{Need, Tier};
 use tidegate_scheduler::time::Millis;
+use tidegate_scheduler::{Input, Limits, ProviderEvent};
 
 /// The name of a run's pool.
 fn pool_of<'a>(cluster: &'a ManualCluster, name: &str) -> &'a str {
@@ -457,4 +457,21 @@ fn a_run_that_has_moved_keeps_its_slot_while_its_node_boots() {
     cluster.run_effects();
     let started = Vec::from_iter(cluster.executions.iter().map(|assignment| assignment.run.as_str()));
     assert_eq!(started, ["long", "moved"]);
+}
+
+#[test]
+fn a_single_domain_gang_stays_while_its_pool_can_get_nodes() {
+    let mut cluster = with_fallback(4, pool("second", 8, 1, 1));
+    cluster.automatic = false;
+    let scheduling = Scheduling::default().with_gang(Some(Gang::new(Topology::Required)));
+    cluster.send(ClientCommand::Submit(Box::new(Submit { scheduling, ..run("train", 2, vcpu(4)) })));
+    cluster.sync_all();
+
+    // The provider has chosen the rack of only one of the two nodes so far.
+    let node = *cluster.provisioned.last().unwrap();
+    cluster.step(Input::Provider { node, event: ProviderEvent::Placed { domain: "a".to_owned() } });
+    cluster.advance(Millis::seconds(10));
+    cluster.sync_all();
+    assert_eq!(moves(&cluster), 0);
+    cluster.check();
 }

@@ -481,3 +481,29 @@ fn a_gang_cancelled_during_a_restart_runs_once_when_retried() {
     assert_eq!(train.ending(), Some(Ending::Completed));
     cluster.check();
 }
+
+/// The provider puts each node on another rack than the last, so the gang keeps one node and pauses for longer and longer.
+#[test]
+fn a_single_domain_gang_holds_up_no_run_while_it_pauses() {
+    let mut cluster = ManualCluster::new();
+    cluster.apply_pool(pool("main", 4, 0, 2));
+    cluster.automatic = false;
+    let rack =
+        |state: &State, _| if state.nodes().any(|(_, other)| &*other.domain == "a") { "b" } else { "a" };
+    let train = gang_with_topology("train", 2, Need::WholeNode, Topology::Required);
+    cluster.send(ClientCommand::Submit(Box::new(train)));
+    let pauses = (0..3600).any(|_| {
+        advance_on_racks(&mut cluster, Millis::seconds(1), rack);
+        let (_, train) = cluster.core.state().find_run("default", "train").unwrap();
+        train.gang_at() > cluster.core.cluster_now().after(Millis::seconds(200))
+    });
+    assert!(pauses, "{}", cluster.layout());
+    let (kept, _) = cluster.core.state().nodes().next().unwrap();
+    cluster.evict(kept.0, Millis(0));
+    advance_on_racks(&mut cluster, Millis::seconds(30), rack);
+
+    cluster.send(ClientCommand::Submit(Box::new(run("single", 1, Need::WholeNode))));
+    advance_on_racks(&mut cluster, Millis::seconds(1), rack);
+    assert_eq!(cluster.running().len(), 1, "{}", cluster.layout());
+    cluster.check();
+}

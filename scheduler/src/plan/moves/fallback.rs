@@ -15,6 +15,7 @@ use crate::plan::queue::queue_walk::QueueWalk;
 use crate::plan::scaling::pool_growth::{Growth, count_lost_nodes, is_served_by_new_nodes};
 use crate::plan::scaling::scale::must_probe;
 use crate::plan::scenario::PoolScenario;
+use crate::policy::Topology;
 use crate::resources::Tier;
 use crate::state::pools::Pool;
 use crate::state::runs::Run;
@@ -270,11 +271,13 @@ impl<'a, 'm> Mover<'a, 'm> {
                 continue;
             }
 
-            // A trial boots only the nodes that are requested. A gang asks for its own after a probe or a pause.
+            // A trial boots only the nodes that are requested, and cannot know their domains. A gang asks for its own after a probe
+            // or a pause.
             let is_probing = state.pool(run.pool).is_some_and(|pool| must_probe(state, run.pool, pool));
             let asks_later = run.gang_at() > self.input.now
                 || (is_probing && self.plan.kept.iter().any(|kept| kept.run == id));
-            if run.members() > 1 && asks_later && self.waits_for_nodes(id) {
+            let is_untried = asks_later || run.demand().topology == Topology::Required;
+            if run.members() > 1 && is_untried && self.waits_for_nodes(id) {
                 continue;
             }
             let targets = self.find_due_pools(id, run);

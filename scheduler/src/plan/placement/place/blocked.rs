@@ -48,10 +48,10 @@ impl<'q> PoolPlacement<'_, 'q> {
         without.append(&mut self.find_forbidden(run, &group.demand));
         let is_scattered = self.is_scattered(&group.demand, &without);
 
-        // Keep the nodes that are close together while the pool is changing, because new nodes may land near them.
+        // Keep the nodes that are close together while more are coming or will be requested, because those may land near them.
         if group.demand.topology == Topology::Required
             && let Some(nodes) = self.nodes.pool(self.id)
-            && (is_scattered || nodes.is_changing())
+            && (is_scattered || nodes.is_changing() || self.is_pausing(run))
         {
             self.unplaced.kept.extend(gang::nearest(self.input.state, nodes, &need, &without));
         }
@@ -298,15 +298,15 @@ impl<'q> PoolPlacement<'_, 'q> {
         has_start
     }
 
+    /// Returns whether the gang `id` has not got all its nodes, and pauses before it asks for more.
+    fn is_pausing(&self, id: RunId) -> bool {
+        self.unplaced.undersupplied == Some(id)
+            || self.input.state.run(id).is_some_and(|run| run.gang_at() > self.input.now)
+    }
+
     /// Lists the numbers of new nodes on which a reservation may count, in order of preference.
     fn list_offers(&self, id: RunId, is_scattered: bool) -> Vec<Option<u32>> {
-        // A gang that has not got all its nodes pauses before it asks for more. One that needs a single domain keeps the
-        // nodes that are close together meanwhile.
-        let is_pausing = self.input.state.run(id).is_some_and(|run| {
-            let has_failed = run.gang_at() > self.input.now || self.unplaced.undersupplied == Some(id);
-            has_failed && run.demand().topology != Topology::Required
-        });
-        let growth = Some(if is_pausing { 0 } else { self.count_reservable_nodes() });
+        let growth = Some(if self.is_pausing(id) { 0 } else { self.count_reservable_nodes() });
         if is_scattered {
             vec![None]
         } else if self.view().has_just_failed() {
