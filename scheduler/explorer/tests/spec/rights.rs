@@ -130,15 +130,17 @@ impl TinyCluster {
             return has_right;
         }
 
+        // The CPUs and the memory of a promised start, such as the restart of a run that shrinks, may be kept on that node.
         let members = if reading == RuleReading::May { size } else { 1 };
+        let mut needed = job.amounts.map(|each| members * each);
+        for other in (0..self.runs.len()).filter(|other| *other != run && reading == RuleReading::May) {
+            let promised = self.runs[other].promise.as_ref().map_or(0, |promise| promise.size);
+            needed = [0, 1].map(|kind| needed[kind] + promised * self.job(other).amounts[kind]);
+        }
+
         (0..self.nodes.len()).filter(|node| unit.gpus().overlaps(self.nodes[*node].gpus)).any(|node| {
             let is_large = self.nodes[node].gpus.count() >= job.gpus_per_member;
-            is_large
-                && self
-                    .find_free_amounts(node)
-                    .iter()
-                    .zip(job.amounts)
-                    .any(|(free, each)| *free < members * each)
+            is_large && self.find_free_amounts(node).iter().zip(needed).any(|(free, needed)| *free < needed)
         })
     }
 

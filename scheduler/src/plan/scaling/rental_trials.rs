@@ -191,6 +191,13 @@ fn has_tried_rental(state: &State, batches: &[GangBatch]) -> bool {
 /// Takes their nodes from the gangs of `batches` that start on those which are coming already, and so would not wait for more.
 fn drop_served_gangs(state: &State, mut trial: PlacementTrial<'_>, pool: PoolId, batches: &mut [GangBatch]) {
     restore_pin(state, &mut trial, pool, batches);
+
+    // A rental comes with a claim, which goes ahead of the reservations that keep a gang off the coming nodes now.
+    let claiming = batches.iter().filter(|batch| batch.may_claim && batch.is_tried(state));
+    let gangs = BTreeSet::from_iter(claiming.map(|batch| batch.gangs.first));
+    let unclaimed = gangs.into_iter().filter(|run| state.claim(*run).is_none());
+    trial.apply(unclaimed.map(|run| PlanCommand::ClaimStart { run, pool, places: Vec::new() }).collect());
+
     trial.wait_for_nodes(pool, BootOrder::Together);
     let mut started = list_unclaimed(state, &trial.settle(pool).unwrap_or_default());
     for equal in batches.chunk_by_mut(|one, other| one.gangs.first == other.gangs.first) {
