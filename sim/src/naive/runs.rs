@@ -14,6 +14,9 @@ use tidegate_scheduler::state::pools::Pool;
 use tidegate_scheduler::state::runs::Run;
 use tidegate_scheduler::time::Millis;
 
+/// The time beyond its grace period after which a stopping attempt is no longer expected to end.
+pub(crate) const STUCK_AFTER: Millis = Millis::seconds(120);
+
 const MINUTE: i128 = 60_000;
 
 /// Returns how many elements of `run` are in the queue, and how many are on a node.

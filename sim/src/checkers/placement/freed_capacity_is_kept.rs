@@ -12,7 +12,7 @@ use crate::naive::demand::NaiveDemand;
 use crate::naive::elastic::is_resizing;
 use crate::naive::gpus::{count_gpus, find_model_name, find_outage};
 use crate::naive::run_quota::{NaiveRunQuota, list_member_nodes};
-use crate::naive::runs::{self};
+use crate::naive::runs::{self, STUCK_AFTER};
 use std::collections::{BTreeMap, BTreeSet};
 use tidegate_scheduler::State;
 use tidegate_scheduler::command::ReleaseReason;
@@ -26,8 +26,6 @@ use tidegate_scheduler::time::Millis;
 
 /// A run that fits must start within this time or this many passes, whichever takes longer.
 const SOON: (Millis, u32) = (Millis::seconds(15), 3);
-/// The time after its grace period from which an attempt counts as stuck. Nothing is kept idle on its account.
-const STUCK_AFTER: Millis = Millis::seconds(120);
 
 #[derive(Default)]
 pub(crate) struct FreedCapacityIsKept {

@@ -30,6 +30,22 @@ impl LimitsAreKept {
     }
 }
 
+/// Returns whether the workspace of the run `id` is above its limit only by attempts that may never end. A claim that has
+/// inherited their slots waits for them no longer.
+fn is_within_limit_but_for_stuck(state: &State, id: RunId) -> bool {
+    let Some(workspace) = state.run(id).map(|run| run.workspace) else { return false };
+    let Some(max) = state.workspace_of(workspace).and_then(|own| own.limits.max_running) else {
+        return false;
+    };
+
+    let stuck = state.attempts().filter(|(_, attempt)| {
+        attempt.stopping.is_some()
+            && attempt.until.after(runs::STUCK_AFTER) < state.now()
+            && state.run(attempt.slot.run).is_some_and(|run| run.workspace == workspace)
+    });
+    (1..=stuck.count() as u32).contains(&runs::count_running(state, workspace).saturating_sub(max))
+}
+
 /// Checks the runs that started elements in an entry. An entry applies requests of clients before starts, so
 /// the limits after the entry are those that held for the starts.
 fn judge(started: &BTreeSet<RunId>, after: &State, coverage: &mut Coverage) -> Vec<String> {
@@ -112,8 +128,10 @@ impl Checker for LimitsAreKept {
         });
         // A claim has got its slots under the limit of its time, which may since have been lowered.
         self.note_lowered_limits(at);
-        let is_exempt =
-            |id: &RunId| runs::has_paid_claim(at.before, *id) && self.outdated_claims.contains(id);
+        let is_exempt = |id: &RunId| {
+            runs::has_paid_claim(at.before, *id)
+                && (self.outdated_claims.contains(id) || is_within_limit_but_for_stuck(at.after, *id))
+        };
         let mut broken = judge(&started.filter(|id| !is_exempt(id)).collect(), at.after, coverage);
         self.outdated_claims.retain(|id| at.after.claim(*id).is_some());
         if is_due(at.index, at.after) {

@@ -122,16 +122,24 @@ fn find_unpaid_claim(at: &AppliedEntry<'_>) -> Option<RunId> {
     }
 
     let quota = NaiveRunQuota::of(state, state.moment());
-    let mut stopping = group_attempts(state);
-    stopping.retain(|group| {
-        state.attempts().any(|(_, attempt)| attempt.slot.run == group.run && attempt.stopping.is_some())
-    });
     let bookings = list_upcoming(at.before, state.wall(), at.commands);
+
+    // A start within a booking needs no quota, so the same pass may make it after the claim has been paid.
+    let (starts, unbooked) = (list_starts(at), list_planned_starts(at));
+    let is_booked_start =
+        |id| starts.iter().any(|(run, _)| *run == id) && unbooked.iter().all(|start| start.run != id);
+    let mut uncounted = group_attempts(state);
+    uncounted.retain(|group| {
+        is_booked_start(group.run)
+            || state
+                .attempts()
+                .any(|(_, attempt)| attempt.slot.run == group.run && attempt.stopping.is_some())
+    });
+
     claimants.into_iter().find(|id| {
-        // A start within a booking needs no quota.
         let pool = state.run(*id).filter(|_| !bookings.iter().any(|booking| booking.is_held_by(*id)));
         pool.and_then(|run| state.pool(run.pool))
-            .is_some_and(|pool| !quota.allows_without(state, *id, pool, &stopping))
+            .is_some_and(|pool| !quota.allows_without(state, *id, pool, &uncounted))
     })
 }
 
