@@ -125,7 +125,8 @@ fn find_unpaid_claim(at: &AppliedEntry<'_>) -> Option<RunId> {
     let bookings = list_upcoming(at.before, state.wall(), at.commands);
 
     // A start within a booking needs no quota, so the same pass may make it after the claim has been paid.
-    let (starts, unbooked) = (list_starts(at), list_planned_starts(at));
+    let starts = list_starts(at);
+    let unbooked = list_planned_starts(at);
     let is_booked_start =
         |id| starts.iter().any(|(run, _)| *run == id) && unbooked.iter().all(|start| start.run != id);
     let mut uncounted = group_attempts(state);
