@@ -121,6 +121,19 @@ fn a_killed_instance_fails_only_its_own_request_and_is_replaced() -> Result<()> 
     .map(drop)
 }
 
+/// A dying process does that for a moment.
+#[test]
+fn a_server_that_closes_its_sockets_but_has_not_ended_gets_no_further_request() -> Result<()> {
+    let cluster = TestCluster::up()?;
+    let caller = deploy(&cluster, TWO)?;
+
+    assert_eq!(caller.call(json!({"hang_up": true}))?.status, 502);
+    for _ in 0..20 {
+        assert_eq!(caller.call(json!({}))?.status, 200);
+    }
+    Ok(())
+}
+
 #[test]
 fn an_endpoint_url_names_only_one_of_three_controllers() -> Result<()> {
     let mut replicas = Replicas::create(3)?;

@@ -7,7 +7,7 @@ use tidegate_tests::{TestCluster, TestHome};
 use ureq::http::Response;
 
 const SCRIPT: &str = r#"
-import os, time
+import os, socket, time
 from azureml.contrib.services.aml_request import rawhttp
 
 calls = 0
@@ -27,12 +27,23 @@ def lines(order):
     assert "breaks" not in order
     yield "last\n"
 
+def hang_up():
+    for fd in os.listdir("/proc/self/fd"):
+        try:
+            socket.fromfd(int(fd), socket.AF_INET, socket.SOCK_STREAM).shutdown(socket.SHUT_RDWR)
+        except OSError:
+            continue
+    while True:
+        time.sleep(1)
+
 @rawhttp
 def run(request):
     global calls
     calls, order = calls + 1, request.get_json()
     if "stream" in order:
         return lines(order)
+    if "hang_up" in order:
+        hang_up()
     if "until" in order:
         wait(order["until"])
     of_run = {"colour": os.environ["COLOUR"], "pid": os.getpid(), "node": os.environ["TIDEGATE_NODE"]}

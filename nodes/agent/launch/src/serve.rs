@@ -146,10 +146,13 @@ async fn keep_probing(server: &ModelServer, slots: &RequestSlots) -> InstanceFai
     slots.set_ready(true);
     let readiness = async {
         loop {
-            let (count, why) = probe_until_failure(server, &settings.readiness).await;
-            eprintln!(
-                "tidegate: the instance takes no requests, after {count} failed readiness probes: {why}"
-            );
+            let cause = tokio::select! {
+                (count, why) = probe_until_failure(server, &settings.readiness) => {
+                    format!("{count} failed readiness probes: {why}")
+                }
+                () = slots.wait_until_unready() => "a request and a probe that got no answer".to_owned(),
+            };
+            eprintln!("tidegate: the instance takes no requests, after {cause}");
             slots.set_ready(false);
             let mut passed = 0;
             while passed < settings.readiness.success_threshold {

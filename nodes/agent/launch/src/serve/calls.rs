@@ -81,7 +81,7 @@ async fn attend(socket: UnixStream, slots: Arc<RequestSlots>, server: Arc<ModelS
         }
         _ => return Err(io::ErrorKind::InvalidData.into()),
     };
-    forward(&server, held, request, socket).await
+    forward(&server, &slots, held, request, socket).await
 }
 
 async fn read_request(socket: &mut BufReader<OwnedReadHalf>) -> io::Result<(HttpRequest, Vec<u8>)> {

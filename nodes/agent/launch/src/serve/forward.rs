@@ -9,7 +9,7 @@ use tidegate_wire::{
     serve::{FromInstance, ToInstance, path_at_host},
 };
 use tokio::{
-    io::{AsyncReadExt, AsyncWriteExt, BufReader, BufWriter},
+    io::{AsyncReadExt, AsyncWrite, AsyncWriteExt, BufReader, BufWriter},
     net::{tcp, unix},
     time::timeout,
 };
@@ -18,9 +18,9 @@ use super::{
     calls::{read_message, write_message},
     http::{AwaitedResponse, SWITCHING_PROTOCOLS, encode_head},
     model_name::rename_model,
-    model_server::{ModelServer, ServerConnection},
+    model_server::{ModelServer, ProbeFailure, ServerConnection},
     progress::ComputedRequest,
-    slots::HeldSlot,
+    slots::{HeldSlot, RequestSlots},
 };
 
 /// The timeout for writes to a caller. A caller that reads nothing for this long counts as gone.
@@ -44,6 +44,7 @@ enum ForwardFailure {
 /// request. An error means that the controller has disconnected.
 pub(super) async fn forward(
     server: &ModelServer,
+    slots: &RequestSlots,
     slot: HeldSlot,
     (mut head, mut body): (HttpRequest, Vec<u8>),
     mut caller: CallerSocket,
@@ -56,7 +57,7 @@ pub(super) async fn forward(
         connected.and_then(|connection| Ok((encode_head(&head, connection.port, body.len())?, connection)));
     let ((head, awaited), mut connection) = match prepared {
         Ok(prepared) => prepared,
-        Err(error) => return write_message(&mut caller.to, &FromInstance::Broken(error.to_string())).await,
+        Err(error) => return report_failure(server, slots, &error, &mut caller.to).await,
     };
     let ServerConnection { from, to, port } = &mut connection;
     let mut relay = ResponseRelay { to: BufWriter::new(caller.to), computed: &computed, is_tunnel: false };
@@ -76,10 +77,7 @@ pub(super) async fn forward(
     match relayed {
         Ok(keeps_connection) if keeps_connection && is_sent => server.keep(connection),
         Ok(_) => {}
-        Err(ForwardFailure::Server(error)) => {
-            write_message(&mut relay.to, &FromInstance::Broken(error.to_string())).await?;
-            timeout(SLOW_CALLER, relay.to.flush()).await??;
-        }
+        Err(ForwardFailure::Server(error)) => report_failure(server, slots, &error, &mut relay.to).await?,
         Err(ForwardFailure::CallerLeft) if relay.is_tunnel => {}
         Err(ForwardFailure::CallerLeft) => {
             drop(relay);
@@ -87,6 +85,21 @@ pub(super) async fn forward(
         }
     }
     Ok(())
+}
+
+/// Tells the caller that the server has failed its request. A dying process closes its connections before its end is
+/// known, so the server is probed first. Otherwise the caller's retry could come here again.
+async fn report_failure(
+    server: &ModelServer,
+    slots: &RequestSlots,
+    error: &io::Error,
+    to: &mut (impl AsyncWrite + Unpin),
+) -> io::Result<()> {
+    if let Err(ProbeFailure::NoResponse(..)) = server.probe(&server.settings.readiness).await {
+        slots.set_ready(false);
+    }
+    write_message(to, &FromInstance::Broken(error.to_string())).await?;
+    timeout(SLOW_CALLER, to.flush()).await?
 }
 
 async fn send_request(to: &mut tcp::OwnedWriteHalf, mut head: Vec<u8>, mut body: Vec<u8>) -> io::Result<()> {

@@ -125,6 +125,11 @@ impl RequestSlots {
         self.phase.send_modify(|phase| phase.is_ready = is_ready);
     }
 
+    pub(super) async fn wait_until_unready(&self) {
+        // `self` owns the sender, so waiting cannot fail.
+        drop(self.phase.subscribe().wait_for(|phase| !phase.is_ready).await);
+    }
+
     pub(super) fn stop(&self) {
         self.phase.send_modify(|phase| phase.is_stopping = true);
     }
