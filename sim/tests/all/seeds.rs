@@ -87,7 +87,7 @@ fn run_trees_keep_their_invariants() {
 
 #[test]
 fn the_cost_ledger_and_spending_limits_keep_their_invariants() {
-    let verdicts = (0..30).map(|seed| (seed, tidegate_sim::simulate_ledger(seed)));
+    let verdicts = (0..30).chain([173_002_840]).map(|seed| (seed, tidegate_sim::simulate_ledger(seed)));
     let failed: Vec<_> = verdicts.filter(|(_, verdict)| !verdict.is_kept()).collect();
     assert!(failed.is_empty(), "{failed:?}");
 }

@@ -22,7 +22,7 @@ impl State {
             Observation::ControllerSeen { id, card } => self.on_controller_seen(*id, card, context),
             Observation::NodeBooting { node } => self.on_node_booting(*node, context),
             Observation::NodeCreated { node, vm, ago, .. } => {
-                self.on_vm_created(*node, vm, *ago);
+                self.on_vm_created(*node, vm, *ago, context);
                 self.on_node_booting(*node, context);
             }
             Observation::NodeReady { node, incarnation } => self.on_node_ready(*node, *incarnation, context),

@@ -57,7 +57,7 @@ impl State {
             }
             RentalCommand::SetPrice { pool, price } => self.set_price(*pool, *price, context),
             RentalCommand::SetDedicatedPrice { pool, price } => self.set_dedicated_price(*pool, Some(*price)),
-            RentalCommand::Join { node, key, labels } => return self.join_vm(*node, *key, labels),
+            RentalCommand::Join { node, key, labels } => return self.join_vm(*node, *key, labels, context),
             RentalCommand::RenewImage { pool, withdrawn, image } => {
                 self.renew_image(*pool, withdrawn, image, context)
             }
@@ -283,7 +283,13 @@ impl State {
 
     /// Admits the VM of the node `id` as a machine. A VM's token works only once, but a repeated request with the same
     /// `key` gets the same response, since the first response may have been lost.
-    fn join_vm(&mut self, id: NodeId, key: ContentId, labels: &Labels) -> CommandReply {
+    fn join_vm(
+        &mut self,
+        id: NodeId,
+        key: ContentId,
+        labels: &Labels,
+        context: &mut ApplyContext<'_>,
+    ) -> CommandReply {
         check_labels(labels)?;
         let is_awaited =
             self.rentals.vm(id).is_some() && self.nodes.get(&id).is_some_and(|node| node.is_coming());
@@ -296,7 +302,7 @@ impl State {
                     id,
                     MachineNode { name, key, labels, drained: None, is_revoked: false, problem: None },
                 );
-                self.begin_billing(id, Millis::NEVER);
+                self.begin_billing(id, Millis::NEVER, context);
             }
             Some(_) | None => return Err(Refusal::BadJoinToken),
         }
@@ -318,12 +324,18 @@ impl State {
         self.meter(pool, |meter| meter.request(price))
     }
 
-    pub(super) fn on_vm_created(&mut self, id: NodeId, vm: &str, ago: Millis) -> Option<()> {
+    pub(super) fn on_vm_created(
+        &mut self,
+        id: NodeId,
+        vm: &str,
+        ago: Millis,
+        context: &mut ApplyContext<'_>,
+    ) -> Option<()> {
         self.rentals.vms.get_mut(&id)?.id = vm.chars().take(agreed::REASON).collect();
-        self.begin_billing(id, ago)
+        self.begin_billing(id, ago, context)
     }
 
-    fn begin_billing(&mut self, id: NodeId, ago: Millis) -> Option<()> {
+    fn begin_billing(&mut self, id: NodeId, ago: Millis, context: &mut ApplyContext<'_>) -> Option<()> {
         let node = self.nodes.get(&id)?;
         let pool = node.pool;
         let wall = self.wall;
@@ -337,6 +349,9 @@ impl State {
         };
         vm.billed_until = Some(from);
         let price = vm.price;
+
+        // A monthly limit is now reached sooner than the last pass expected, or even at once.
+        context.touch(IndexUpdate::Pool(pool));
         self.meter(pool, |meter| meter.begin(price, from, wall))
     }
 
