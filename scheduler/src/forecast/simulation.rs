@@ -334,17 +334,7 @@ impl<O: DurationModel> Simulation<O> {
             UpcomingEvent::Ended(fence) => {
                 let attempt = self.state().attempt(fence)?;
                 let end = if attempt.stopping.is_some() { End::Stopped } else { End::Succeeded };
-                // Only the way in which the attempt ends is simulated. Its times and usage are placeholders.
-                let report = Report {
-                    fence,
-                    end,
-                    started: self.started_at.1,
-                    ended: self.started_at.1,
-                    cpu_micros: 0,
-                    max_rss_kib: 0,
-                    artifacts: Vec::new(),
-                    notes: Vec::new(),
-                };
+                let report = Report::without_usage(fence, end, self.started_at.1);
                 Some(Observation::Ended { node: attempt.node, report: Box::new(report) })
             }
         }

@@ -11,6 +11,7 @@ use crate::command::Place;
 use crate::demand::Demand;
 use crate::gpus::Devices;
 use crate::ids::{Fence, NodeId, RunId};
+use crate::policy::Topology;
 use crate::resources::Need;
 use crate::sorting::CompactSort;
 use crate::state::run_quota::{Holding, RunQuotas};
@@ -111,6 +112,10 @@ impl PoolScenario<'_> {
             host.window = host.window.subtract(&resources, devices);
         }
 
+        // A provider may report a node's domain after the places were chosen.
+        if demand.topology == Topology::Required && !self.view.input.state.share_domain(places) {
+            return Err(FitRefusal::Arrangement);
+        }
         if !self.has_quota_at(who, demand, places) {
             return Err(FitRefusal::Quota);
         }

@@ -134,7 +134,7 @@ impl StopStage<'_> {
         let decision = self
             .serve_waiting_runs(&mut effects, plan)
             .or_else(|| self.grow_within_guarantee(plan))
-            .or_else(|| self.grow_into_free_capacity());
+            .or_else(|| self.grow_into_free_capacity(plan));
         if let Some(decision) = decision {
             effects.claims.clone_from(&decision.claims);
             plan.commands.push(PlanCommand::Rearrange(Box::new(decision)));

@@ -1,6 +1,6 @@
 //! Tries a decision on a fork of the cluster, with the real `apply` and the real placement.
 //!
-//! A move, a change of partition and a rental all count on a start that is not part of the pass. A trial makes the
+//! A move, a change of partition, a rental and growth all count on a start that is not part of the pass. A trial makes the
 //! decision on a fork, lets the requested nodes boot at once, and places the pool's runs. It needs no model of the next
 //! pass, so it knows every rule that placement has. The decision stands only if its run starts, and a
 //! [claim](crate::state::claims) then keeps that start.
@@ -19,10 +19,11 @@ use super::placement::timeline::PoolInPass;
 use super::placement::unplaced::Unplaced;
 use super::scaling::pool_growth::Growth;
 use super::{PassDepth, PlanningPass};
-use crate::command::{Command, Entry, Observation, Place, PlanCommand};
+use crate::command::{Command, Entry, Observation, Place, PlanCommand, Rearrangement};
 use crate::demand::Demand;
 use crate::ids::{NodeId, PoolId, RunId};
 use crate::index::{Index, Nodes, PoolNodes, Queue};
+use crate::message::{End, Report};
 use crate::state::State;
 use crate::state::apply::{Changes, IndexUpdate};
 use crate::state::pools::Pool;
@@ -255,6 +256,26 @@ impl<'a> PlacementTrial<'a> {
         self.state = before;
         self.index.refresh(IndexUpdate::Settings(id, demand), &self.state);
         plan
+    }
+
+    /// Returns with how many members the run `id` starts once `restart` has stopped it. Returns `None` if its pool does not
+    /// come to rest.
+    pub(super) fn try_restart(mut self, id: RunId, pool: PoolId, restart: &Rearrangement) -> Option<u32> {
+        self.apply(vec![PlanCommand::Rearrange(Box::new(restart.clone()))]);
+
+        let wall = self.input.wall;
+        let mut reports = Vec::new();
+        for &fence in restart.stops.iter().flat_map(|stop| &stop.fences) {
+            let report = Box::new(Report::without_usage(fence, End::Stopped, wall));
+            reports.push(Command::Observed(Observation::Ended {
+                node: self.state.attempt(fence)?.node,
+                report,
+            }));
+        }
+        self.apply_entry(reports);
+
+        let (started, _) = self.place_until_rest(pool)?;
+        Some(started.iter().filter(|(run, _)| *run == id).map(|(_, members)| members).sum())
     }
 
     /// Places the runs of the pool `id` without applying the starts, and returns what `read` makes of the result.

@@ -325,6 +325,22 @@ pub struct Report {
     pub notes: Vec<String>,
 }
 
+impl Report {
+    /// Returns the report of an attempt that is only simulated, so that nothing counts but its `end`.
+    pub fn without_usage(fence: Fence, end: End, at: WallMicros) -> Report {
+        Report {
+            fence,
+            end,
+            started: at,
+            ended: at,
+            cpu_micros: 0,
+            max_rss_kib: 0,
+            artifacts: Vec::new(),
+            notes: Vec::new(),
+        }
+    }
+}
+
 /// The way in which an attempt ended.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]

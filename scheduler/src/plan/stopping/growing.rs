@@ -11,11 +11,13 @@ use crate::ids::RunId;
 use crate::plan::assertions::must_exist;
 use crate::plan::growth::find_growth_chance;
 use crate::plan::pass::Plan;
+use crate::plan::placement::timeline::PoolInPass;
+use crate::plan::trial::PlacementTrial;
 use crate::policy::Topology;
 
 impl StopStage<'_> {
     /// Restarts the elastic run for which placement has found free capacity, if there is one.
-    pub(super) fn grow_into_free_capacity(&self) -> Option<Rearrangement> {
+    pub(super) fn grow_into_free_capacity(&self, plan: &Plan) -> Option<Rearrangement> {
         let id = self.unplaced.growing?;
 
         // An owner whose attempts are stopping will withhold their GPUs again, which placement does not foresee.
@@ -26,11 +28,18 @@ impl StopStage<'_> {
 
         // Where teams have guarantees, the members above the minimum may be the team's own too.
         let kept = if self.has_owners() { unit.members.len() } else { unit.run.submitted_count() as usize };
-        Some(Rearrangement {
+        let restart = Rearrangement {
             by: None,
             stops: vec![unit.plan_stop(StopRule::Grow)],
             claims: vec![(id, unit.list_places(kept))],
-        })
+        };
+
+        // Placement has counted the places beside the present ones, but the run need not get all of those back.
+        let PoolInPass { input, id: pool, nodes, .. } = self.view;
+        let trial =
+            self.queues.map(|queues| PlacementTrial::of_pool(input, queues, nodes, self.elastic, plan));
+        let size = trial.and_then(|trial| trial.try_restart(id, pool, &restart));
+        size.is_none_or(|size| size as usize > unit.members.len()).then_some(restart)
     }
 
     /// Restarts an elastic run that has just saved, if it can grow within its team's guarantee by stopping borrowers.

@@ -20,6 +20,12 @@ use std::collections::BTreeMap;
 const PORTS: std::ops::Range<u64> = 20_000..30_000;
 
 impl State {
+    /// Returns whether all `places` are in one domain.
+    pub(crate) fn share_domain(&self, places: &[Place]) -> bool {
+        let domain = |place: &Place| self.nodes.get(&place.node).map(|node| &node.domain);
+        places.array_windows().all(|[one, next]| domain(one) == domain(next))
+    }
+
     /// Starts all members of the gang `id` at `places`, or none of them. Returns `None` if the gang no longer fits.
     pub(super) fn start_gang(
         &mut self,
@@ -53,10 +59,9 @@ impl State {
 
         // A gang that requires one domain must still be in one: the provider may have reported a node's domain since this was
         // planned. Older logs replay without this check.
-        let domain = |place: &Place| self.nodes.get(&place.node).map(|node| &node.domain);
         if self.has_reached(migration::GANG_DOMAINS)
             && run.gang()?.topology == Topology::Required
-            && places.windows(2).any(|pair| domain(&pair[0]) != domain(&pair[1]))
+            && !self.share_domain(places)
         {
             return None;
         }

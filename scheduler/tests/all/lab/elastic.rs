@@ -6,17 +6,17 @@ use super::{
     submit, try_submit,
 };
 use crate::manual_cluster::{ManualCluster, limit, pool, run, vcpu};
-use tidegate_scheduler::Input;
 use tidegate_scheduler::allowance::Allowance;
 use tidegate_scheduler::command::ClientCommand;
-use tidegate_scheduler::ids::ContentId;
+use tidegate_scheduler::ids::{ContentId, NodeId};
 use tidegate_scheduler::job::{Elasticity, Submit};
 use tidegate_scheduler::limits::agreed;
 use tidegate_scheduler::message::{End, FromWorker};
-use tidegate_scheduler::policy::Gang;
+use tidegate_scheduler::policy::{Gang, Topology};
 use tidegate_scheduler::resources::{Need, Resources};
 use tidegate_scheduler::run_quota::{QuotaHolder, QuotaUnit};
 use tidegate_scheduler::time::Millis;
+use tidegate_scheduler::{Input, ProviderEvent};
 
 const SECOND: Millis = Millis::seconds(1);
 
@@ -260,4 +260,24 @@ fn an_elastic_run_is_not_stopped_for_members_whose_quota_a_waiting_run_needs() {
         save_and_restart(&mut cluster);
     }
     assert_eq!(list_sizes(&cluster), [1]);
+}
+
+#[test]
+fn a_run_does_not_restart_to_grow_if_it_would_lose_places_that_it_has() {
+    let mut cluster = create_lab(&[(2, A100), (2, A100), (2, A100)]);
+    let place = |cluster: &mut ManualCluster, racks: [&str; 3]| {
+        for (node, rack) in (1..).zip(racks) {
+            let event = ProviderEvent::Placed { domain: rack.into() };
+            cluster.step(Input::Provider { node: NodeId(node), event });
+        }
+    };
+    place(&mut cluster, ["a", "a", "b"]);
+    let mut job = build_elastic(4, 5, 1);
+    job.scheduling = job.scheduling.with_gang(Some(Gang::new(Topology::Required)));
+    submit(&mut cluster, job);
+
+    // The rack of the first member gains two free GPUs, and loses two that the run holds.
+    place(&mut cluster, ["a", "b", "a"]);
+    save_and_restart(&mut cluster);
+    assert_eq!(list_sizes(&cluster), [4]);
 }
