@@ -88,7 +88,7 @@ fn reason<'a>(
     (available < i64::from(pool.capacity().vcpu)).then(|| format!("quota leaves it {available} vCPU"))
 }
 
-/// Returns whether a gang's members, which are on distinct machines and so share no GPU, would occupy more than its quota.
+/// Returns whether a gang's members, which share a GPU only if they share a node, would occupy more than its quota.
 fn occupies_too_many_gpus(
     state: &State,
     quota: &NaiveRunQuota<'_>,
@@ -98,9 +98,11 @@ fn occupies_too_many_gpus(
     let Need::Part(mut part) = run.need else { return false };
     part.gpu_milli = part.gpu_milli.next_multiple_of(1000);
 
+    let is_distinct = state.settings(id).is_some_and(|settings| settings.machines.is_distinct);
+    let per_node = if is_distinct { 1 } else { hosted(pool.capacity(), &run.need).max(1) };
+
     let allowed = quota.count_members_allowed(id, pool, find_part(state, pool, Need::Part(part), None));
-    state.settings(id).is_some_and(|settings| settings.machines.is_distinct)
-        && allowed < NaiveDemand::of(run).members.into()
+    allowed < NaiveDemand::of(run).members.div_ceil(per_node).into()
 }
 
 /// Returns the reason why `run` may never get all its nodes, or is blocked behind a gang that may not. The latter

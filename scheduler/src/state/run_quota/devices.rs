@@ -134,7 +134,8 @@ impl OccupiedDevices {
         if !first.needs_empty_devices {
             beside_own = self.sums.values().map(|sum| find_remainder(*sum) / part).sum();
         }
-        needed += measure_packed(part, unplaced.saturating_sub(beside_own));
+        let per_device = first.per_node.unwrap_or(u64::MAX).min(DEVICE / part);
+        needed += unplaced.saturating_sub(beside_own).div_ceil(per_device) * DEVICE;
         let count = beside_own + free / DEVICE * (DEVICE / part);
         DeviceRequest { needed, available: if needed <= free { count.saturating_mul(part) } else { 0 } }
     }

@@ -1,6 +1,6 @@
 //! Translates runs, attempts and claims into what the ledger counts, and keeps the ledger equal to the state.
 
-use super::{Meter, QueuedCharge, QuotaObstacle, RunQuotas};
+use super::{Meter, QueuedCharge, QuotaObstacle, RunQuotas, is_fraction};
 use crate::access::{SERVER_USER, principal};
 use crate::command::Place;
 use crate::command::PoolSettings;
@@ -54,6 +54,8 @@ pub(crate) struct Holding<'a> {
     pub(crate) spare_devices: u32,
     /// Whether fractions that are not placed cannot share the devices that their accounts occupy, as on a new node.
     pub(crate) needs_empty_devices: bool,
+    /// How many of the elements fit on one node, and so at most on one of its GPUs. `None` if that is unknown.
+    pub(crate) per_node: Option<u64>,
     /// The number of running runs that the holding counts as.
     pub(crate) running: u64,
     /// The number of queued runs that the holding counts as.
@@ -91,7 +93,12 @@ impl State {
         members: u32,
         node: Option<NodeId>,
     ) -> Holding<'_> {
-        let holding = self.find_unrestricted_holding(pool, need, members, node);
+        let mut holding = self.find_unrestricted_holding(pool, need, members, node);
+        if members > 1 && is_fraction(&holding.resources) {
+            let by_size = (!pool.is_unequal()).then(|| pool.capacity().times(&holding.resources).max(1));
+            holding.per_node = if self.wants_distinct_nodes(run) { Some(1) } else { by_size };
+        }
+
         let Some(node) = node else { return holding };
         if !holding.names.is_mixed() {
             return holding;
@@ -179,6 +186,7 @@ impl State {
             placed_on: Some(attempt.node),
             spare_devices: 0,
             needs_empty_devices: false,
+            per_node: None,
             running: u64::from(run.gang().is_none() || first == Some(attempt.slot.element)),
             queued: 0,
         };

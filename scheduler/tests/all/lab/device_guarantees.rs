@@ -2,12 +2,13 @@
 
 use super::support::list_places;
 use super::{A100, build_job, complete, count_running, create_lab, list_attempts, set_quota, settle, submit};
-use crate::manual_cluster::ManualCluster;
+use crate::manual_cluster::{ManualCluster, pool, run};
 use std::collections::BTreeSet;
 use tidegate_scheduler::allowance::Allowance;
 use tidegate_scheduler::command::{ClientCommand, RunLimits};
 use tidegate_scheduler::forecast::{Fork, IndexedFork, reasons};
-use tidegate_scheduler::job::Submit;
+use tidegate_scheduler::job::{Scheduling, Submit};
+use tidegate_scheduler::policy::{Gang, Topology};
 use tidegate_scheduler::resources::{Need, Resources};
 use tidegate_scheduler::run_quota::{QuotaHolder, QuotaUnit};
 
@@ -132,6 +133,24 @@ fn fractions_occupy_no_more_gpus_than_any_limit_allows() {
             assert_eq!(BTreeSet::from_iter(places).len(), 4, "{holder:?} {gpu_milli}");
         }
     }
+}
+
+#[test]
+fn a_gang_of_fractions_that_need_a_vm_each_rents_none_beyond_its_limit() {
+    let mut cluster = ManualCluster::new();
+    let mut settings = pool("main", 4, 0, 3);
+    settings.size.capacity.gpu_milli = 1000;
+    cluster.apply_pool(settings);
+    set_quota(&mut cluster, QuotaUnit::Gpus, QuotaHolder::Everyone, Allowance::capped(2));
+
+    let need = Need::Part(Resources { vcpu: 3, memory_mib: 0, gpu_milli: 250 });
+    let scheduling = Scheduling::default().with_gang(Some(Gang::new(Topology::Any)));
+    cluster.send(ClientCommand::Submit(Box::new(Submit { scheduling, ..run("parts", 3, need) })));
+    settle(&mut cluster);
+
+    assert!(cluster.provisioned.is_empty());
+    let text = explain(&cluster, "parts");
+    assert!(text.contains("needs 3") && text.contains("fractions count as"), "{text}");
 }
 
 #[test]
