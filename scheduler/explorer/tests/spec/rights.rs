@@ -98,9 +98,19 @@ impl TinyCluster {
         if self.reclaims_share(unit, run, size, reading) {
             return true;
         }
-        // A run without GPUs does not preempt its own team's runs within the guarantee.
+        // A run that no guarantee would cover does not preempt its own team's runs within the guarantee.
+        let is_rival = |other: &RunningUnit| {
+            let of_other = self.job(other.run);
+            self.runs[other.run].pool == self.runs[run].pool
+                && of_other.team != job.team
+                && of_other.has_gpus()
+                && !of_other.is_within_share()
+        };
+        let has_rival =
+            reading == RuleReading::Must && !job.is_within_share() && self.units.iter().any(is_rival);
+        let is_exposed = !job.has_gpus() || has_rival;
         let is_covered = self.weigh_member(unit) * unit.size() > self.count_borrowed(victim.team);
-        if !job.has_gpus() && !is_of_other_team && self.teams[job.team].guarantee > 0 && is_covered {
+        if is_exposed && !is_of_other_team && self.teams[job.team].guarantee > 0 && is_covered {
             return false;
         }
 

@@ -114,6 +114,8 @@ pub(super) struct Challenger<'a> {
     team_share: OnceCell<Ratio>,
     /// The ledger of run quotas as if nothing were running.
     unused_quota: OnceCell<RunQuotas>,
+    /// Whether a run of another team has GPUs of the pool, and more than their share of its node.
+    has_rival: OnceCell<bool>,
 }
 
 /// Lists the attempts that use booked resources which the run `id` could use, each with the name of the booking.
@@ -158,6 +160,7 @@ impl<'a> Challenger<'a> {
             intruders: list_intruders(scenario, id, run),
             team_share: OnceCell::new(),
             unused_quota: OnceCell::new(),
+            has_rival: OnceCell::new(),
         }
     }
 
@@ -414,7 +417,9 @@ impl<'a> Challenger<'a> {
     /// Another team could then preempt the challenger, and `unit` would reclaim from that team, in a cycle.
     fn would_forfeit_guarantee(&self, unit: &StopUnit<'_>) -> bool {
         let is_covered = !self.guarantees.find_losses(unit, 0).are_permitted(Overshoot::Forbidden);
-        is_covered && !self.is_of_other_team(unit.id) && self.measure_owned_use(unit.first().node) == 0
+        is_covered
+            && !self.is_of_other_team(unit.id)
+            && (self.measure_owned_use(unit.first().node) == 0 || self.has_rival_beyond_share())
     }
 
     /// Returns how much the challenger would hold of what teams have guarantees of, on nodes like `node`.

@@ -31,6 +31,20 @@ impl Challenger<'_> {
         }
     }
 
+    /// Returns whether the challenger and a run of another team both need more than the share of their GPUs. No guarantee
+    /// covers either, so the victims of each could reclaim from the other.
+    pub(super) fn has_rival_beyond_share(&self) -> bool {
+        let state = self.view.input.state;
+        let is_rival = |attempt: &Attempt| {
+            attempt.granted().gpu_milli > 0
+                && state.node(attempt.node).is_some_and(|node| node.pool == self.view.id)
+                && state.exceeds_device_share(attempt)
+                && self.is_of_other_team(attempt.slot.run)
+        };
+        self.exceeds_share()
+            && *self.has_rival.get_or_init(|| state.attempts().any(|(_, attempt)| is_rival(attempt)))
+    }
+
     fn reclaims_share_beside(&self, other: &Attempt) -> bool {
         let PoolInPass { input, pool, .. } = self.view;
         let state = input.state;
