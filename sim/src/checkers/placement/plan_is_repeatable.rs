@@ -54,10 +54,12 @@ fn is_quota_contested(state: &State, fresh: &plan::Plan) -> bool {
 /// Returns whether `command` moves a run, and the `request` for nodes is either due with that move or is put off by it.
 fn decides_on(command: &PlanCommand, request: &PlanCommand, state: &State) -> bool {
     let Some(id) = find_pool(request, state) else { return false };
-    let is_limited = state.pool(id).is_some_and(|pool| state.run_quota().covers(&pool.settings));
     match command {
-        PlanCommand::Move { pool, .. } => *pool == id || is_limited,
-        PlanCommand::SwitchPartition { .. } => is_limited,
+        // A run that goes home, or flees before its deadline, leaves the requests of all pools to the next pass.
+        PlanCommand::Move { .. } => true,
+        PlanCommand::SwitchPartition { .. } => {
+            state.pool(id).is_some_and(|pool| state.run_quota().covers(&pool.settings))
+        }
         _ => false,
     }
 }

@@ -264,12 +264,14 @@ fn scan_queue(state: &State, id: PoolId, pool: &Pool, context: &ScanContext<'_>)
     let count_missing = |run: &Run| count_missing_nodes(pool, &constraints, run, &list_places(run));
 
     // Without backfill, runs behind a waiting gang have no use for nodes. With it, a gang that must also wait for busy
-    // nodes may reserve all that the pool can get, and that the runs ahead of it leave.
+    // nodes may reserve all that the pool can get, and that the runs ahead of it leave. During its pause after a refusal, it
+    // rents none itself.
     let is_behind_gang = blocked.iter().filter(|one| runs::is_gang(one.run)).any(|gang| {
         let ahead = blocked.iter().filter(|other| other.id != gang.id && !gang.is_ahead_of(other));
         let taken: u64 = ahead.map(|other| u64::from(other.elements)).sum();
+        let rentable = if gang.run.gang_at() <= now { certain } else { 0 };
         pool.settings.policy.backfill == Backfill::None
-            || count_missing(gang.run).is_some_and(|missing| missing + taken > certain + coming)
+            || count_missing(gang.run).is_some_and(|missing| missing + taken > rentable + coming)
     });
     if !is_constrained(state, id)
         && !is_behind_gang
