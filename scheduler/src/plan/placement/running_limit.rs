@@ -3,6 +3,7 @@
 //! Part of that allowance is reserved for a gang that has waited for a long time, because smaller runs would otherwise
 //! keep taking it one element at a time.
 
+use super::claims::list_claims;
 use super::constraints::PoolConstraints;
 use super::eligibility::Eligibility;
 use super::excluded_nodes::find_excluded_nodes;
@@ -222,10 +223,14 @@ fn find_gang_to_reserve(
     found
 }
 
-/// Returns whether quota, bookings and its own requirements let the gang `run` start on free capacity or on new nodes.
+/// Returns whether quota, bookings, claims and its own requirements let the gang `run` start on free capacity or on new nodes.
 fn can_start(view: PoolInPass<'_>, run: RunId, demand: &Demand, quota: &RunQuotas, growth: u64) -> bool {
     let PoolInPass { input, id, nodes, .. } = view;
-    let timeline = PoolTimeline::new(bookings::list_planned(input, id));
+    let mut timeline = PoolTimeline::new(bookings::list_planned(input, id));
+    for claim in list_claims(input.state, id) {
+        let start = claim.find_start(input.state, input.now).unwrap_or(input.now);
+        timeline.reserve_claim(claim, &claim.stored.places, 0, input.now..start, false);
+    }
     let constraints = PoolConstraints::find(input, id, quota);
     let scenario = PoolScenario::new(view, &timeline, input.silent, constraints.as_ref());
 
