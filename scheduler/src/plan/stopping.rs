@@ -40,7 +40,7 @@
 mod challenge;
 mod challengers;
 pub(super) mod drain_deadlines;
-mod growing;
+pub(super) mod growing;
 mod guarantees;
 pub(super) mod notices;
 mod outcome;

@@ -18,8 +18,9 @@ use super::placement::running_limit::RunningLimits;
 use super::placement::timeline::PoolInPass;
 use super::placement::unplaced::Unplaced;
 use super::scaling::pool_growth::Growth;
+use super::stopping::growing::plan_restart;
 use super::{PassDepth, PlanningPass};
-use crate::command::{Command, Entry, Observation, Place, PlanCommand, Rearrangement};
+use crate::command::{Command, Entry, Observation, Place, PlanCommand};
 use crate::demand::Demand;
 use crate::ids::{NodeId, PoolId, RunId};
 use crate::index::{Index, Nodes, PoolNodes, Queue};
@@ -258,24 +259,24 @@ impl<'a> PlacementTrial<'a> {
         plan
     }
 
-    /// Returns with how many members the run `id` starts once `restart` has stopped it. Returns `None` if its pool does not
-    /// come to rest.
-    pub(super) fn try_restart(mut self, id: RunId, pool: PoolId, restart: &Rearrangement) -> Option<u32> {
-        self.apply(vec![PlanCommand::Rearrange(Box::new(restart.clone()))]);
+    /// Returns whether the elastic run `id` has more members after a restart, in which the waiting runs go before those that it
+    /// borrows. Returns `None` if it cannot restart now, or its pool does not come to rest.
+    pub(super) fn try_growth(mut self, id: RunId) -> Option<bool> {
+        let pool = self.state.run(id)?.pool;
+        let restart = plan_restart(&self.state, id)?;
+        let fences = restart.stops[0].fences.clone();
+        self.apply(vec![PlanCommand::Rearrange(Box::new(restart))]);
 
-        let wall = self.input.wall;
         let mut reports = Vec::new();
-        for &fence in restart.stops.iter().flat_map(|stop| &stop.fences) {
-            let report = Box::new(Report::without_usage(fence, End::Stopped, wall));
-            reports.push(Command::Observed(Observation::Ended {
-                node: self.state.attempt(fence)?.node,
-                report,
-            }));
+        for &fence in &fences {
+            let node = self.state.attempt(fence)?.node;
+            let report = Box::new(Report::without_usage(fence, End::Stopped, self.state.wall()));
+            reports.push(Command::Observed(Observation::Ended { node, report }));
         }
         self.apply_entry(reports);
 
         let (started, _) = self.place_until_rest(pool)?;
-        Some(started.iter().filter(|(run, _)| *run == id).map(|(_, members)| members).sum())
+        Some(started.iter().any(|(run, members)| *run == id && *members as usize > fences.len()))
     }
 
     /// Places the runs of the pool `id` without applying the starts, and returns what `read` makes of the result.

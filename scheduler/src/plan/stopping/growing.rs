@@ -14,6 +14,21 @@ use crate::plan::pass::Plan;
 use crate::plan::placement::timeline::PoolInPass;
 use crate::plan::trial::PlacementTrial;
 use crate::policy::Topology;
+use crate::state::State;
+
+/// Returns the decision that restarts the running elastic run `id`, so that it can borrow what is free.
+pub(in crate::plan) fn plan_restart(state: &State, id: RunId) -> Option<Rearrangement> {
+    let unit = StopUnit::find_gang(state, id)?;
+
+    // Where teams have guarantees, the members above the minimum may be the team's own too.
+    let has_owners = state.run_quota().has_owners(&state.pool(unit.run.pool)?.settings);
+    let kept = if has_owners { unit.members.len() } else { unit.run.submitted_count() as usize };
+    Some(Rearrangement {
+        by: None,
+        stops: vec![unit.plan_stop(StopRule::Grow)],
+        claims: vec![(id, unit.list_places(kept))],
+    })
+}
 
 impl StopStage<'_> {
     /// Restarts the elastic run for which placement has found free capacity, if there is one.
@@ -24,22 +39,16 @@ impl StopStage<'_> {
         if self.quota.may_withhold() && self.to_scenario().find_stops_end().is_some() {
             return None;
         }
-        let unit = must_exist(StopUnit::find_gang(self.view.input.state, id))?;
-
-        // Where teams have guarantees, the members above the minimum may be the team's own too.
-        let kept = if self.has_owners() { unit.members.len() } else { unit.run.submitted_count() as usize };
-        let restart = Rearrangement {
-            by: None,
-            stops: vec![unit.plan_stop(StopRule::Grow)],
-            claims: vec![(id, unit.list_places(kept))],
-        };
 
         // Placement has counted the places beside the present ones, but the run need not get all of those back.
-        let PoolInPass { input, id: pool, nodes, .. } = self.view;
-        let trial =
-            self.queues.map(|queues| PlacementTrial::of_pool(input, queues, nodes, self.elastic, plan));
-        let size = trial.and_then(|trial| trial.try_restart(id, pool, &restart));
-        size.is_none_or(|size| size as usize > unit.members.len()).then_some(restart)
+        let PoolInPass { input, nodes, .. } = self.view;
+        let is_futile = |queues| {
+            PlacementTrial::of_pool(input, queues, nodes, self.elastic, plan).try_growth(id) == Some(false)
+        };
+        if self.queues.is_some_and(is_futile) {
+            return None;
+        }
+        must_exist(plan_restart(input.state, id))
     }
 
     /// Restarts an elastic run that has just saved, if it can grow within its team's guarantee by stopping borrowers.

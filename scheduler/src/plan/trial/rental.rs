@@ -4,6 +4,7 @@ use super::{PlacementTrial, is_limited};
 use crate::command::{Command, Observation, PlanCommand};
 use crate::ids::{NodeId, PoolId, RunId};
 use crate::index::{NeedCounts, PoolNodes};
+use crate::plan::growth::find_growth_chance;
 use crate::state::nodes::NodePhase;
 use crate::time::Millis;
 use std::collections::BTreeSet;
@@ -156,7 +157,16 @@ impl PlacementTrial<'_> {
         if !idle.is_subset(&idle_before) && may_grow {
             self.apply(std::mem::take(&mut remaining));
             let elastic = self.index.list_running_elastic(pool);
-            idle = self.place(pool, &elastic, None, |_, unplaced, _| &idle - &unplaced.kept_for_growth)?;
+            let left =
+                self.place(pool, &elastic, None, |_, unplaced, _| &idle - &unplaced.kept_for_growth)?;
+
+            let grows = |id: &RunId| {
+                find_growth_chance(&self.state, *id, self.state.now()).is_ok()
+                    && self.clone().try_growth(*id) != Some(false)
+            };
+            if left != idle && elastic.iter().any(grows) {
+                idle = left;
+            }
         }
 
         // The starts alone do not show whether fewer nodes would leave an elastic run less.
