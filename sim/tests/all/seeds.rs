@@ -71,6 +71,11 @@ fn a_node_whose_drain_takes_too_long_counts_for_its_pool() {
 }
 
 #[test]
+fn a_gang_beyond_the_quota_does_not_take_the_only_probe_of_its_pool() {
+    assert_promises_kept(174_004_067);
+}
+
+#[test]
 fn claims_hold_and_stops_cease() {
     for seed in [151_000_073, 151_000_074, 151_000_157, 151_000_246, 808_000_031] {
         assert_promises_kept(seed);

@@ -18,7 +18,6 @@ use crate::mutants::{self, Mutant};
 use crate::plan::pass::{DrainMode, Plan, PlanInput};
 use crate::plan::scaling::node_request::NodeRequest;
 use crate::plan::scaling::scale::must_probe;
-use crate::state::State;
 use crate::state::quota::{Account, Now, Quota};
 use std::collections::{BTreeMap, BTreeSet};
 use taken_nodes::NodesTakenInPass;
@@ -32,7 +31,6 @@ pub(crate) fn grant(
     plan: &mut Plan,
 ) -> Quota {
     requests.retain(|request| request.nodes > 0);
-    keep_one_probe(input.state, &mut requests);
     let proposed = std::mem::take(&mut plan.proposed_claims);
     if mutants::is(Mutant::IgnoreQuota) {
         for request in &requests {
@@ -53,6 +51,7 @@ pub(crate) fn grant(
         taken: NodesTakenInPass::default(),
         reserved_for: BTreeSet::new(),
         refused: BTreeMap::new(),
+        probed: BTreeSet::new(),
     };
     if let [single] = requests.as_mut_slice() {
         grants.grant_at_once(single, plan);
@@ -88,15 +87,6 @@ pub(crate) fn grant(
     grants.quota
 }
 
-/// Drops all but the first request of a pool that must probe. Several stages may each have asked for one.
-fn keep_one_probe(state: &State, requests: &mut Vec<NodeRequest>) {
-    let mut probing = BTreeSet::new();
-    requests.retain(|request| {
-        let is_probe = state.pool(request.pool).is_some_and(|pool| must_probe(state, request.pool, pool));
-        !is_probe || probing.insert(request.pool)
-    });
-}
-
 struct QuotaGrants<'a> {
     input: &'a PlanInput<'a>,
     index: &'a Index,
@@ -112,6 +102,8 @@ struct QuotaGrants<'a> {
     reserved_for: BTreeSet<Account>,
     /// The smallest batch that was refused since the last grant, by pool and `may_take`. Larger batches need not be tried.
     refused: BTreeMap<(PoolId, bool), u64>,
+    /// The pools that must probe, and have been granted their one batch. Several stages may each have asked for one.
+    probed: BTreeSet<PoolId>,
 }
 
 impl QuotaGrants<'_> {
@@ -130,7 +122,8 @@ impl QuotaGrants<'_> {
     /// batch was granted.
     fn grant_batch(&mut self, request: &NodeRequest, plan: &mut Plan) -> bool {
         let requester = (request.pool, request.may_take);
-        if self.refused.get(&requester).is_some_and(|batch| *batch <= request.batch) {
+        let is_refused = self.refused.get(&requester).is_some_and(|batch| *batch <= request.batch);
+        if is_refused || self.probed.contains(&request.pool) {
             return false;
         }
 
@@ -149,6 +142,11 @@ impl QuotaGrants<'_> {
                 plan.holds.insert(request.pool);
             }
             return false;
+        }
+
+        let state = self.input.state;
+        if state.pool(request.pool).is_some_and(|pool| must_probe(state, request.pool, pool)) {
+            self.probed.insert(request.pool);
         }
 
         // Nodes taken for this batch may free more quota than it needs, so refused requests get another chance.
