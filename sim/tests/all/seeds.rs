@@ -76,6 +76,11 @@ fn a_gang_beyond_the_quota_does_not_take_the_only_probe_of_its_pool() {
 }
 
 #[test]
+fn no_fallback_rents_for_a_run_whose_budget_ends_during_the_boot() {
+    assert_promises_kept(174_005_329);
+}
+
+#[test]
 fn claims_hold_and_stops_cease() {
     for seed in [151_000_073, 151_000_074, 151_000_157, 151_000_246, 808_000_031] {
         assert_promises_kept(seed);

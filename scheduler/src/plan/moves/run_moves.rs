@@ -19,6 +19,8 @@ use crate::resources::Tier;
 use crate::state::State;
 use crate::state::pools::Pool;
 use crate::state::quota::Quota;
+use crate::state::run_quota::QuotaCause;
+use crate::state::runs::Run;
 use crate::state::teams::QueueEntry;
 use crate::time::Millis;
 use serde::{Deserialize, Serialize};
@@ -328,7 +330,10 @@ impl<'a> RunMoves<'a> {
         let on_empty_nodes = demand.members.div_ceil(elements_per_node(pool.capacity(), &demand.need));
         let kept = KeptQuota::find(self.input, self.index, to);
         let unkept = kept.map_or(u64::MAX, |kept| kept.count_nodes_for(id, run));
-        let max_nodes = self.count_open_nodes(to, pool).min(on_empty_nodes.into()).min(unkept);
+        let mut max_nodes = self.count_open_nodes(to, pool).min(on_empty_nodes.into()).min(unkept);
+        if max_nodes > 0 && !self.has_budget_after_boot(id, run, pool) {
+            max_nodes = 0;
+        }
         if max_nodes == 0 && !self.may_have_room(to, &demand, plan) {
             return Err(obstacle);
         }
@@ -397,6 +402,15 @@ impl<'a> RunMoves<'a> {
     fn has_quota_in(&self, to: PoolId, id: RunId, demand: &Demand) -> bool {
         PoolConstraints::find(self.input, to, &self.growth.quota)
             .is_none_or(|constraints| constraints.count_allowed(id, demand) > 0)
+    }
+
+    /// Returns whether the budgets of a run last until a new node of `pool` is ready. No time passes in a trial of a move.
+    fn has_budget_after_boot(&self, id: RunId, run: &Run, pool: &Pool) -> bool {
+        let state = self.input.state;
+        let holding = state.find_holding(id, pool, run.need, run.members(), None);
+        let ready = self.input.after(pool.usual_boot_time()).moment();
+        let obstacles = self.growth.quota.list_obstacles(&state.find_subject(id, pool), &[holding], ready);
+        !obstacles.iter().any(|obstacle| matches!(obstacle.cause, QuotaCause::Budget { .. }))
     }
 
     /// Returns how many nodes `pool` may request for runs from other pools.
