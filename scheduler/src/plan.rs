@@ -229,7 +229,12 @@ impl<'a> PlanningPass<'a> {
         if self.depth == PassDepth::StartsAndStops {
             return;
         }
-        queue::overruns::record_overrun(view, plan);
+
+        // Backfill, preemption and the growth of other pools also depend on time, so plan again even if nothing happens.
+        if !unplaced.is_empty() || unplaced.has_blocked {
+            plan.waits = true;
+            queue::overruns::record_overrun(view, plan);
+        }
         if pool.offer.is_some() {
             self.kept.extend(&unplaced.kept);
         }
@@ -238,9 +243,6 @@ impl<'a> PlanningPass<'a> {
         let requests = scaling::scale::scale(input, scaled, &unplaced, plan);
         propose_claims(view, &requests, growth, limit, plan);
         self.requests.extend(requests);
-
-        // Backfill, preemption and the growth of other pools also depend on time, so plan again even if nothing happens.
-        plan.waits |= !unplaced.is_empty() || unplaced.has_blocked;
     }
 }
 
