@@ -8,6 +8,7 @@ use crate::naive::constraints::{NaiveConstraints, is_constrained};
 use crate::naive::demand::NaiveDemand;
 use crate::naive::restrictions::is_restricted;
 use crate::naive::run_quota::NaiveRunQuota;
+use crate::naive::runs::running_allowance;
 use crate::naive::shares::NaiveShares;
 use tidegate_scheduler::State;
 use tidegate_scheduler::command::QueueOrder;
@@ -69,8 +70,12 @@ fn find_wrong_turn(at: &AppliedEntry<'_>, steps: &[StartStep], coverage: &mut Co
     let is_plain = !is_constrained(state, id) && pool.settings.policy.backfill != Backfill::Predicted;
     for step in steps.iter().take(if is_plain { steps.len() } else { 1 }) {
         let own = waiting.iter().position(|own| own.id == step.run && !step.is_borrowed)?;
+        // A run that has claimed slots may use those that a waiting gang keeps from its rivals.
+        let has_own_slots = running_allowance(state, pool.workspace) < u32::MAX
+            && state.quota_claims().any(|(claimant, _)| claimant == step.run);
         let passed = waiting.iter().enumerate().find(|(index, other)| {
-            shares.is_lower(*index, own)
+            !has_own_slots
+                && shares.is_lower(*index, own)
                 && is_rival(state, pool, other, &waiting[own])
                 && !may_be_held_up(*index)
                 && constraints.admits(other.id, other.run.need, &[step.places[0].node])
