@@ -73,7 +73,10 @@ fn late(state: &State, now: Millis) -> BTreeMap<RunId, PoolId> {
     let late = state.runs().iter().filter(|(_, run)| is_late(run, now) && is_cheap(run) && has_slots(run));
     let admits = |run: RunId, id: PoolId, pool: &Pool| {
         let may_use = |team| state.check_team(state.owner(run), &pool.settings.workspace, Some(team)).is_ok();
+        // The run quota may be claimed for VMs that boot in another pool.
+        let is_claimed = state.run_quota().covers(&pool.settings) && state.quota_claims().next().is_some();
         state.pool_options(id).rules.is_empty()
+            && !is_claimed
             && state.run(run).is_some_and(|late| is_in_proportion(state, run, late, pool))
             && pool.settings.team.as_deref().is_none_or(may_use)
             && !NaiveRunQuota::for_pass(state, state.moment()).forbids(state, run, pool)

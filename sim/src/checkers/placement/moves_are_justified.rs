@@ -59,14 +59,16 @@ fn leaves_nodes(state: &State, id: RunId, silent: &BTreeSet<NodeId>, now: Millis
 }
 
 /// Returns `true` if `pool` may request no node for run `id` because of another waiting run: a gang, whose reservation can
-/// count on the `new_nodes`, or, without backfill, a run that could not start even on them.
+/// count on the `new_nodes`, or, without backfill, a run that could not start even on them. A gang needs its places
+/// together, so any other run may leave it too few.
 fn may_be_held_up(state: &State, id: RunId, pool: PoolId, silent: &BTreeSet<NodeId>, new_nodes: u32) -> bool {
     let backfills = state.pool(pool).is_some_and(|pool| pool.settings.policy.backfill != Backfill::None);
+    let is_gang = state.run(id).is_some_and(runs::is_gang);
     state.runs().iter().any(|(other, run)| {
         other != id
             && run.pool == pool
             && runs::startable(run) > 0
-            && (runs::is_gang(run) || !(backfills || fits(state, other, pool, silent, new_nodes)))
+            && (is_gang || runs::is_gang(run) || !(backfills || fits(state, other, pool, silent, new_nodes)))
     })
 }
 
@@ -141,6 +143,8 @@ fn find_fault(at: &AppliedEntry<'_>, id: RunId, to: PoolId) -> Option<&'static s
         .any(|one| one.pool == to && one.is_active && !one.booking.is_personal && one.is_held_by(id));
     let has_requests = at.commands.iter().any(|command| matches!(command, Command::Client { .. }));
     let keeps_team = at.after.run(id).is_none() || before.charged_team(id) == at.after.charged_team(id);
+    // The defaults of the new pool may change what the run needs.
+    let moved = if at.after.run(id).is_some() { at.after } else { before };
     if is_open && has_room && leaves_nodes(before, id, silent, now) && !starts_at_home {
         Some("its pool can get nodes")
     } else if !chooses_tier(before, id, run) && !is_due(before, id, run, to, now) {
@@ -148,7 +152,7 @@ fn find_fault(at: &AppliedEntry<'_>, id: RunId, to: PoolId) -> Option<&'static s
     } else if !fits(before, id, to, silent, new_nodes) {
         Some("it cannot start there")
     } else if !is_holder
-        && NaiveRunQuota::of(before, at.after.moment()).surely_forbids(before, id, before.pool(to)?)
+        && NaiveRunQuota::of(before, at.after.moment()).surely_forbids(moved, id, before.pool(to)?)
     {
         Some("quota forbids it to start there")
     } else if before.home_pool(id) != Some(to) && exceeds_limits(before, id, run, to) {
