@@ -96,8 +96,8 @@ pub(crate) struct Unplaced<'a> {
     pub(crate) undersupplied: Option<RunId>,
     /// The first run whose reservation begins later than new nodes could be ready, so that no idle node is kept for it.
     pub(crate) distant: Option<RunId>,
-    /// The elastic run that has just saved a checkpoint, and for which enough is free to grow.
-    pub(crate) growing: Option<RunId>,
+    /// The elastic runs that have just saved a checkpoint, and for each of which enough is free to grow.
+    pub(crate) growing: Vec<RunId>,
     /// How many nodes, including those that are booting, elastic runs could use above their present size or their minimum.
     /// These nodes come only from free quota.
     pub(crate) elastic_nodes: u64,

@@ -16,6 +16,9 @@ use crate::plan::trial::PlacementTrial;
 use crate::policy::Topology;
 use crate::state::State;
 
+/// The maximum number of runs whose growth one pass tries.
+const MAX_TRIALS: usize = 8;
+
 /// Returns the decision that restarts the running elastic run `id`, so that it can borrow what is free.
 pub(in crate::plan) fn plan_restart(state: &State, id: RunId) -> Option<Rearrangement> {
     let unit = StopUnit::find_gang(state, id)?;
@@ -31,23 +34,23 @@ pub(in crate::plan) fn plan_restart(state: &State, id: RunId) -> Option<Rearrang
 }
 
 impl StopStage<'_> {
-    /// Restarts the elastic run for which placement has found free capacity, if there is one.
+    /// Restarts the first of the elastic runs for which placement has found free capacity that would get some of it.
     pub(super) fn grow_into_free_capacity(&self, plan: &Plan) -> Option<Rearrangement> {
-        let id = self.unplaced.growing?;
+        if self.unplaced.growing.is_empty() {
+            return None;
+        }
 
         // An owner whose attempts are stopping will withhold their GPUs again, which placement does not foresee.
         if self.quota.may_withhold() && self.to_scenario().find_stops_end().is_some() {
             return None;
         }
 
-        // Placement has counted the places beside the present ones, but the run need not get all of those back.
+        // Placement has counted the places beside the present ones, but a run need not get all of those back.
         let PoolInPass { input, nodes, .. } = self.view;
-        let is_futile = |queues| {
-            PlacementTrial::of_pool(input, queues, nodes, self.elastic, plan).try_growth(id) == Some(false)
-        };
-        if self.queues.is_some_and(is_futile) {
-            return None;
-        }
+        let trial =
+            self.queues.map(|queues| PlacementTrial::of_pool(input, queues, nodes, self.elastic, plan));
+        let may_grow = |id: &RunId| trial.clone().and_then(|trial| trial.try_growth(*id)) != Some(false);
+        let id = self.unplaced.growing.iter().copied().take(MAX_TRIALS).find(may_grow)?;
         must_exist(plan_restart(input.state, id))
     }
 

@@ -309,7 +309,7 @@ impl PoolPlacement<'_, '_> {
 
         // Grow no run while another run is restarting, because that run may take the capacity that is free now.
         if is_restarting {
-            self.unplaced.growing = None;
+            self.unplaced.growing.clear();
         }
     }
 
@@ -409,10 +409,12 @@ impl PoolPlacement<'_, '_> {
         let waits_for_boots = chance.waits_for_boots && missing > 0 && self.count_coming_nodes() > 0;
         let is_worth_restart =
             elastic.round_down(size + free).is_some_and(|reached| reached >= chance.min_size);
-        if chance.is_fresh && is_worth_restart && !waits_for_boots && self.unplaced.growing.is_none() {
-            self.unplaced.growing = Some(id);
-            self.keep_for_growth(&hosts, target - size);
-            return 0;
+        if chance.is_fresh && is_worth_restart && !waits_for_boots {
+            self.unplaced.growing.push(id);
+            if self.unplaced.growing.len() == 1 {
+                self.keep_for_growth(&hosts, target - size);
+                return 0;
+            }
         }
 
         // Otherwise keep the idle nodes, and rent the missing ones, once the next checkpoint is near.
