@@ -340,18 +340,31 @@ pub(crate) fn drop_outdated(
             }
             trial
         });
-        let Some(RentalOutcome { mut unused, remaining, .. }) =
-            trial.try_rental(id, count, BootOrder::InTurn)
-        else {
-            continue;
-        };
-        trial.apply(remaining);
-        for request in own.iter_mut().rev() {
-            let dropped = unused.min(request.unclaimed);
-            request.nodes -= dropped;
-            unused -= dropped;
-        }
+        drop_unused(trial, own, count);
     }
+}
+
+/// Drops those of `count` nodes for the `requests` of one pool that stay unused in `trial`, which keeps the others.
+fn drop_unused(trial: &mut PlacementTrial<'_>, requests: &mut [NodeRequest], count: u64) {
+    let id = requests[0].pool;
+    let before = trial.clone();
+    let Some(mut outcome) = trial.try_rental(id, count, BootOrder::InTurn) else { return };
+
+    let mut kept = count;
+    for request in requests.iter_mut().rev() {
+        let dropped = outcome.unused.min(request.unclaimed);
+        request.nodes -= dropped;
+        outcome.unused -= dropped;
+        kept = kept.saturating_sub(dropped);
+    }
+
+    // The dropped nodes would take the quota of VMs from the trials of later pools.
+    if kept < count {
+        *trial = before;
+        let Some(fewer) = trial.try_rental(id, kept, BootOrder::InTurn) else { return };
+        outcome = fewer;
+    }
+    trial.apply(outcome.remaining);
 }
 
 /// Gives each batch one of the gangs that have `started`, as its claimant. Returns `false` if one that rents nodes gets none,
