@@ -154,8 +154,8 @@ impl SimulatedNetwork {
 
     /// Returns whether the path between two hosts is so slow that heartbeats alone may fill its queue.
     pub fn is_jammed(&self, one: SimulatedHost, other: SimulatedHost) -> bool {
-        self.quality.queue.is_some()
-            && [(one, other), (other, one)].iter().any(|path| self.slow.contains_key(path))
+        let is_slow = [(one, other), (other, one)].iter().any(|path| self.slow.contains_key(path));
+        self.quality.queue.is_some() && (is_slow || self.congestion.is_some())
     }
 
     fn draw_arrival(&mut self, now: Micros, from: SimulatedHost, to: SimulatedHost) -> Micros {
