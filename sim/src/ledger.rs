@@ -38,6 +38,8 @@ struct LedgerWorld {
     promises: MoneyPromises,
     /// The error of the controller's wall clock, in microseconds.
     clock_error: i64,
+    /// Whether an operator forgets nodes. One who always did would hide a reconciler that keeps them too long.
+    has_operator: bool,
 }
 
 /// Simulates the cost ledger and the spending limits with `seed`, and returns whether their guarantees held.
@@ -117,6 +119,7 @@ impl LedgerWorld {
         let cloud = Cloud::new(draw_cloud_settings(&mut random), Random::stream(seed, "ledger's cloud"));
         LedgerWorld {
             now: Micros(0),
+            has_operator: random.flip(),
             random,
             cloud,
             controller,
@@ -155,7 +158,7 @@ impl LedgerWorld {
                 self.set_clock_error(0);
                 self.promises.is_outage_false = false;
             }
-            150..300 => self.forget_a_node(),
+            150..300 if self.has_operator => self.forget_a_node(),
             _ => {}
         }
         self.controller.step(self.now, Input::Wake);

@@ -1,6 +1,6 @@
 //! Simulates one seed: faults and safety first, then healing and liveness.
 
-use crate::coverage::{Coverage, Mark};
+use crate::coverage::Coverage;
 use crate::faults::FaultKind;
 use crate::liveness;
 use crate::options::SimulationOptions;
@@ -140,8 +140,7 @@ fn too_short(world: &SimulatedWorld, options: &SimulationOptions) -> Option<Stri
     })
 }
 
-/// Runs the simulation until all `demands` are met. Returns descriptions of the demands that are overdue without a
-/// reason.
+/// Runs the simulation until all `demands` are met. Returns descriptions of the demands that are overdue.
 fn run_to_rest(
     world: &mut SimulatedWorld,
     mut demands: Vec<Box<dyn liveness::LivenessDemand>>,
@@ -156,16 +155,9 @@ fn run_to_rest(
         for demand in &mut demands {
             let Some(missing) = demand.find_missing(world, healed) else { continue };
             all = false;
-            if world.now().since(healed.max(demand.since())) <= demand.within() {
-                continue;
+            if world.now().since(healed.max(demand.since())) > demand.within() {
+                return vec![missing];
             }
-            return match demand.justified(world) {
-                None => vec![missing],
-                Some(_) => {
-                    world.coverage.mark(Mark::StallJustified);
-                    Vec::new()
-                }
-            };
         }
         if all {
             return Vec::new();

@@ -36,9 +36,4 @@ impl LivenessDemand for ALeaderIsElected {
             format!("L1 leader: none of the controllers {:?} leads: {}", world.healed_quorum, standing())
         })
     }
-
-    fn justified(&self, world: &SimulatedWorld) -> Option<String> {
-        let decides = world.is_quorum(&world.healed_quorum);
-        (!decides).then(|| "no quorum still has the data that it acknowledged".to_owned())
-    }
 }
