@@ -248,6 +248,7 @@ impl Requests {
             self.stopped.retain(|slot| slot.run != id);
         }
         self.requested.allow_removals(entry, after);
+        self.requested.record_upgrade(before, after);
     }
 
     /// Checks the `response` that a client received for `command` against the committed requests with the same `key`.

@@ -135,7 +135,7 @@ fn each_gpu_booking_yield_and_resize_mutant_is_caught_by_its_checker() {
         (Mutant::MatchAnyPart, "GPUs are usable", 2),
         (Mutant::IgnoreMachineNames, "machine choices are kept", 1),
         (Mutant::ShareDistinctNodes, "machine choices are kept", 1),
-        (Mutant::TakeForeignGpuFirst, "foreign GPUs come last", 57),
+        (Mutant::TakeForeignGpuFirst, "foreign GPUs come last", 155),
         (Mutant::CrossBookings, "bookings are respected", 7),
         (Mutant::IgnoreMaintenance, "maintenance is kept", 3),
         (Mutant::KeepIntruders, "bookings are cleared", 7),

@@ -5,7 +5,6 @@ use super::lookup::{find_pool, prerequisites};
 use super::serverless::is_for_runs;
 use crate::checkers::is_due;
 use std::collections::{BTreeMap, BTreeSet};
-use tidegate_scheduler::State;
 use tidegate_scheduler::command::{
     Command, DependsOn, Entry, PlanCommand, PoolSettings, QuotaKey, RunLimits, Submit,
 };
@@ -14,6 +13,7 @@ use tidegate_scheduler::job::RunSetting;
 use tidegate_scheduler::run_quota::{QuotaHolder, RunQuotaKey};
 use tidegate_scheduler::state::quota::Allowance;
 use tidegate_scheduler::state::runs::Run;
+use tidegate_scheduler::{State, version};
 
 /// The workspace and the lower-case name of a pool.
 type PoolName = (String, String);
@@ -138,6 +138,20 @@ impl RequestedState {
     pub(super) fn record_pool(&mut self, index: u64, settings: &PoolSettings) {
         let name = (settings.workspace.clone(), settings.name.to_ascii_lowercase());
         self.pools.entry(name).or_default().set(index, Some(settings.clone()));
+    }
+
+    /// The upgrade to offers takes the fallbacks from serverless pools that a client has applied again without a change.
+    pub(super) fn record_upgrade(&mut self, before: &State, after: &State) {
+        if before.version() >= version::OFFERS || after.version() < version::OFFERS {
+            return;
+        }
+        for ((workspace, name), register) in &mut self.pools {
+            let has_offer = find_pool(after, workspace, name).is_some_and(|(_, pool)| pool.offer.is_some());
+            if has_offer && let Some(mut settings) = register.at(after.applied()).cloned() {
+                settings.policy.fallbacks.clear();
+                register.set(after.applied(), Some(settings));
+            }
+        }
     }
 
     pub(super) fn pool_deleted(&mut self, workspace: &str, pool: &str) {
