@@ -221,6 +221,7 @@ impl<'a> PlanningPass<'a> {
 
             unplaced.nodes_for_stops = effects.missing_nodes;
             unplaced.run_for_stops = effects.lacking_run;
+            unplaced.wanted_for_growth.retain(|(run, _)| !effects.refuted_growth.contains(run));
             for (run, places) in &effects.claims {
                 unplaced.kept.extend(places.iter().map(|place| place.node));
                 pay_claim(view, *run, places, growth, limit);
@@ -235,6 +236,7 @@ impl<'a> PlanningPass<'a> {
             plan.waits = true;
             queue::overruns::record_overrun(view, plan);
         }
+        unplaced.kept.extend(unplaced.wanted_for_growth.iter().map(|(_, node)| node));
         if pool.offer.is_some() {
             self.kept.extend(&unplaced.kept);
         }

@@ -93,6 +93,8 @@ pub(super) struct StopEffects {
     pub(super) missing_nodes: u64,
     /// The run that lacks those nodes.
     pub(super) lacking_run: Option<RunId>,
+    /// The elastic runs that would gain no member by a restart, although placement has found room for one.
+    pub(super) refuted_growth: Vec<RunId>,
 }
 
 /// What the challengers so far leave to the later ones.
@@ -134,7 +136,7 @@ impl StopStage<'_> {
         let decision = self
             .serve_waiting_runs(&mut effects, plan)
             .or_else(|| self.grow_within_guarantee(plan))
-            .or_else(|| self.grow_into_free_capacity(plan));
+            .or_else(|| self.grow_into_free_capacity(&mut effects, plan));
         if let Some(decision) = decision {
             effects.claims.clone_from(&decision.claims);
             plan.commands.push(PlanCommand::Rearrange(Box::new(decision)));

@@ -86,8 +86,8 @@ pub(crate) struct Unplaced<'a> {
     pub(crate) first_single: Option<RunId>,
     /// Nodes that are not released, because waiting runs will have them.
     pub(crate) kept: BTreeSet<NodeId>,
-    /// Those of the `kept` nodes into which running elastic runs will grow.
-    pub(crate) kept_for_growth: BTreeSet<NodeId>,
+    /// The nodes into which running elastic runs would grow. They are `kept` unless a trial refutes that growth.
+    pub(crate) wanted_for_growth: Vec<(RunId, NodeId)>,
     /// Nodes on which nothing may be placed.
     pub(crate) excluded: BTreeSet<NodeId>,
     /// The number of further elements that the workspace may run. Some may be reserved for a gang.

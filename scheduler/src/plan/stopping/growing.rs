@@ -1,11 +1,11 @@
 //! Restarts an elastic run so that it can grow.
 
-use super::StopStage;
 use super::challenge::{ChallengeResult, ChallengeScope};
 use super::challengers::list_units;
 use super::guarantees::Guarantees;
 use super::rights::Challenger;
 use super::victims::StopUnit;
+use super::{StopEffects, StopStage};
 use crate::command::{Rearrangement, StopRule};
 use crate::ids::RunId;
 use crate::plan::assertions::must_exist;
@@ -35,7 +35,11 @@ pub(in crate::plan) fn plan_restart(state: &State, id: RunId) -> Option<Rearrang
 
 impl StopStage<'_> {
     /// Restarts the first of the elastic runs for which placement has found free capacity that would get some of it.
-    pub(super) fn grow_into_free_capacity(&self, plan: &Plan) -> Option<Rearrangement> {
+    pub(super) fn grow_into_free_capacity(
+        &self,
+        effects: &mut StopEffects,
+        plan: &Plan,
+    ) -> Option<Rearrangement> {
         if self.unplaced.growing.is_empty() {
             return None;
         }
@@ -49,9 +53,13 @@ impl StopStage<'_> {
         let PoolInPass { input, nodes, .. } = self.view;
         let trial =
             self.queues.map(|queues| PlacementTrial::of_pool(input, queues, nodes, self.elastic, plan));
-        let may_grow = |id: &RunId| trial.clone().and_then(|trial| trial.try_growth(*id)) != Some(false);
-        let id = self.unplaced.growing.iter().copied().take(MAX_TRIALS).find(may_grow)?;
-        must_exist(plan_restart(input.state, id))
+        for &id in self.unplaced.growing.iter().take(MAX_TRIALS) {
+            if trial.clone().and_then(|trial| trial.try_growth(id)) != Some(false) {
+                return must_exist(plan_restart(input.state, id));
+            }
+            effects.refuted_growth.push(id);
+        }
+        None
     }
 
     /// Restarts an elastic run that has just saved, if it can grow within its team's guarantee by stopping borrowers.

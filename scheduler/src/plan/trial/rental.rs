@@ -157,8 +157,10 @@ impl PlacementTrial<'_> {
         if !idle.is_subset(&idle_before) && may_grow {
             self.apply(std::mem::take(&mut remaining));
             let elastic = self.index.list_running_elastic(pool);
-            let left =
-                self.place(pool, &elastic, None, |_, unplaced, _| &idle - &unplaced.kept_for_growth)?;
+            let wanted = self.place(pool, &elastic, None, |_, unplaced, _| {
+                BTreeSet::from_iter(unplaced.wanted_for_growth.iter().map(|(_, node)| *node))
+            })?;
+            let left = &idle - &wanted;
 
             let grows = |id: &RunId| {
                 find_growth_chance(&self.state, *id, self.state.now()).is_ok()

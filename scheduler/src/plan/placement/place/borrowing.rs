@@ -412,14 +412,14 @@ impl PoolPlacement<'_, '_> {
         if chance.is_fresh && is_worth_restart && !waits_for_boots {
             self.unplaced.growing.push(id);
             if self.unplaced.growing.len() == 1 {
-                self.keep_for_growth(&hosts, target - size);
+                self.want_for_growth(id, &hosts, target - size);
                 return 0;
             }
         }
 
         // Otherwise keep the idle nodes, and rent the missing ones, once the next checkpoint is near.
         if now >= chance.keep_from {
-            self.keep_for_growth(&hosts, target - size);
+            self.want_for_growth(id, &hosts, target - size);
         }
         if now < chance.rent_from || target < chance.min_rented_size {
             return 0;
@@ -475,9 +475,8 @@ impl PoolPlacement<'_, '_> {
         self.unplaced.kept.extend(select_hosts(hosts, members));
     }
 
-    fn keep_for_growth(&mut self, hosts: &[(NodeId, u32)], members: u32) {
-        self.keep_hosts(hosts, members);
-        self.unplaced.kept_for_growth.extend(select_hosts(hosts, members));
+    fn want_for_growth(&mut self, id: RunId, hosts: &[(NodeId, u32)], members: u32) {
+        self.unplaced.wanted_for_growth.extend(select_hosts(hosts, members).map(|node| (id, node)));
     }
 }
 
