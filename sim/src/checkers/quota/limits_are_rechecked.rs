@@ -56,7 +56,11 @@ fn judge(state: &State, moment: &State, plan: &[Command]) -> Vec<String> {
 
 impl Checker for LimitsAreRechecked {
     fn check_entry(&mut self, at: &AppliedEntry<'_>, _: &mut Coverage, problems: &mut Vec<String>) {
-        let planned = at.commands.iter().filter(|command| matches!(command, Command::Plan(_)));
+        // An upgrade in the same entry would turn a claim that has no slots yet into a paid one.
+        let is_upgrade =
+            |command: &Command| matches!(command, Command::Plan(PlanCommand::RaiseVersion { .. }));
+        let planned =
+            at.commands.iter().filter(|command| matches!(command, Command::Plan(_)) && !is_upgrade(command));
         let plan: Vec<Command> = planned.cloned().collect();
         let broken = judge(at.before, at.after, &plan);
         let titled = |what| format!("limits are rechecked: entry {}: {what}", at.index);
