@@ -20,8 +20,8 @@ use tidegate_scheduler::state::runs::Run;
 pub(crate) struct NaiveRunningLimit {
     pub(crate) all: u32,
     kept: Option<GangReservation>,
-    /// False if claims hold slots, or if the gang for which elements are held back may be one in a pool that is restricted or
-    /// is losing nodes.
+    /// False if claims hold slots, or if the gang for which elements are held back may be one in a pool that is restricted, is
+    /// losing nodes, or has a more urgent run waiting.
     pub(crate) is_exact: bool,
 }
 
@@ -68,7 +68,9 @@ impl NaiveRunningLimit {
             };
             let claimants = state.claims().map(|(id, _)| id).chain(state.quota_claims().map(|(id, _)| id));
             is_exact = !gangs.iter().filter(is_overdue).any(|(_, run)| {
-                is_restricted(state, run.pool, context.wall) || is_losing_nodes(state, run.pool)
+                is_restricted(state, run.pool, context.wall)
+                    || is_losing_nodes(state, run.pool)
+                    || waits_behind_higher_band(state, run)
             }) && !claimants.filter_map(|id| state.run(id)).any(|run| run.workspace == workspace);
             let first = gangs.iter().filter(is_first).filter(is_overdue).filter(possible);
             first.min_by_key(|(id, run)| (Reverse(find_band(state, run)), run.queued, *id)).copied()
@@ -96,6 +98,14 @@ impl NaiveRunningLimit {
 pub(crate) fn is_losing_nodes(state: &State, pool: PoolId) -> bool {
     let is_going = |node: &Node| matches!(node.phase, NodePhase::Draining { .. } | NodePhase::Leaving);
     state.nodes().any(|(_, node)| node.pool == pool && is_going(node))
+}
+
+fn waits_behind_higher_band(state: &State, gang: &Run) -> bool {
+    let band = find_band(state, gang);
+    state
+        .runs()
+        .iter()
+        .any(|(_, run)| run.pool == gang.pool && startable(run) > 0 && find_band(state, run) > band)
 }
 
 fn find_band(state: &State, run: &Run) -> u8 {

@@ -3,25 +3,23 @@
 //! Part of that allowance is reserved for a gang that has waited for a long time, because smaller runs would otherwise
 //! keep taking it one element at a time.
 
-use super::claims::list_claims;
 use super::constraints::PoolConstraints;
 use super::eligibility::Eligibility;
 use super::excluded_nodes::find_excluded_nodes;
 use super::gang;
-use super::timeline::{PoolInPass, PoolTimeline, is_ending};
+use super::place::{PoolPlacement, QueuedPool};
+use super::timeline::{PoolInPass, is_ending};
 use crate::demand::Demand;
 use crate::ids::{NodeId, PoolId, RunId, WorkspaceId};
-use crate::index::{DemandBounds, Index, PoolNodes};
+use crate::index::{DemandBounds, Index, Nodes, PoolNodes};
 use crate::plan::assertions::must_exist;
 use crate::plan::bookings;
-use crate::plan::pass::PlanInput;
+use crate::plan::pass::{Plan, PlanInput};
 use crate::plan::scaling::node_count::elements_per_node;
 use crate::plan::scaling::pool_growth::{Growth, count_lost_nodes, is_served_by_new_nodes};
-use crate::plan::scenario::PoolScenario;
 use crate::policy::Topology;
 use crate::state::State;
 use crate::state::pools::Pool;
-use crate::state::run_quota::RunQuotas;
 use crate::state::runs::Band;
 use crate::time::Millis;
 use std::cmp::Reverse;
@@ -201,13 +199,10 @@ fn find_gang_to_reserve(
                 return false;
             }
 
-            // Only the limit may be in the gang's way.
-            let view = PoolInPass { input, id, pool, nodes: index.nodes() };
             if demands.is_item()
                 && let Some(run) = must_exist(state.run(first.run()))
                 && run.gang_at() <= input.now
                 && state.claim(first.run()).is_none()
-                && can_start(view, first.run(), &min, &growth.quota, new_nodes)
             {
                 let gang = WaitingGang {
                     band: Reverse(run.queue_band(&pool.settings)),
@@ -215,7 +210,19 @@ fn find_gang_to_reserve(
                     run: first.run(),
                     members: min.members,
                 };
-                found = Some(found.map_or(gang, |found| found.min(gang)));
+                let queued = QueuedPool {
+                    id,
+                    pool,
+                    queue,
+                    growth: u32::try_from(new_nodes).unwrap_or(u32::MAX),
+                    constraints: PoolConstraints::find(input, id, &growth.quota),
+                    bookings: bookings::list_planned(input, id),
+                };
+                if found.is_none_or(|found| gang < found)
+                    && lacks_only_slots(input, queued, index.nodes().clone(), (gang, &min), released)
+                {
+                    found = Some(gang);
+                }
             }
             true
         });
@@ -223,21 +230,33 @@ fn find_gang_to_reserve(
     found
 }
 
-/// Returns whether quota, bookings, claims and its own requirements let the gang `run` start on free capacity or on new nodes.
-fn can_start(view: PoolInPass<'_>, run: RunId, demand: &Demand, quota: &RunQuotas, growth: u64) -> bool {
-    let PoolInPass { input, id, nodes, .. } = view;
-    let mut timeline = PoolTimeline::new(bookings::list_planned(input, id));
-    for claim in list_claims(input.state, id) {
-        let start = claim.find_start(input.state, input.now).unwrap_or(input.now);
-        timeline.reserve_claim(claim, &claim.stored.places, 0, input.now..start, false);
-    }
-    let constraints = PoolConstraints::find(input, id, quota);
-    let scenario = PoolScenario::new(view, &timeline, input.silent, constraints.as_ref());
+/// Returns whether the real placement, on a copy of the `nodes`, starts a gang that has its slots, or leaves it to new nodes.
+/// Slots that were kept for a gang which waits for anything else might stay empty for ever.
+fn lacks_only_slots<'q>(
+    input: &'q PlanInput<'q>,
+    queued: QueuedPool<'q>,
+    mut nodes: Nodes,
+    (gang, demand): (WaitingGang, &Demand),
+    released: &BTreeSet<NodeId>,
+) -> bool {
+    let QueuedPool { id, pool, growth, .. } = queued;
+    let mut limit =
+        RunningLimit { all: gang.members, after_stops: gang.members.into(), withheld: 0, gang: Some(gang) };
+    let mut plan = Plan { over_quota: released.clone(), ..Plan::default() };
+    let unplaced = PoolPlacement::new(input, queued, &mut nodes, &mut Vec::new(), &mut limit).place(
+        &[],
+        None,
+        &mut plan,
+    );
 
-    let who = Eligibility::new(run, demand);
-    let hosts = nodes.pool(id).into_iter().flat_map(|nodes| nodes.hosts(&demand.need));
-    scenario.fit(who, demand, &Vec::from_iter(hosts.map(|(node, _)| node))).is_ok()
-        || is_served_by_new_nodes(&scenario, who, demand, growth)
+    // If a more urgent run has started instead of the gang, the pass after that start decides again.
+    if plan.list_starts().next().is_some() {
+        return true;
+    }
+
+    let scenario = unplaced.to_scenario(PoolInPass { input, id, pool, nodes: &nodes });
+    unplaced.head.is_none_or(|(head, _)| head == gang.run)
+        && is_served_by_new_nodes(&scenario, Eligibility::new(gang.run, demand), demand, growth.into())
 }
 
 /// Returns `true` if a gang with `demand` fits on the pool's nodes, counting those already requested and the `growth`
