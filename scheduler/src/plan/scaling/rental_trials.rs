@@ -98,7 +98,7 @@ pub(super) fn choose_rentals(
     // The serverless queue rents for the single runs of an offer's pool.
     let max_singles = if pool.offer.is_some() { 0 } else { u64::MAX };
 
-    // Each round that fails lowers a number of gangs or of nodes, or uses up one of the extra nodes.
+    // Each round that fails lowers a number of gangs, uses up one of the extra nodes, or leaves the same gangs fewer other nodes.
     let mut corrections = RentalCorrections { gangs: BTreeMap::new(), max_singles, max_elastic: u64::MAX };
     let mut base = None;
     loop {
@@ -129,6 +129,8 @@ pub(super) fn choose_rentals(
             restore_pin(input.state, &mut trial, id, &wanted.gangs);
             let Some(together) = trial.try_rental(id, count, BootOrder::Together) else { return wanted };
             if !assign_gangs(input, &mut wanted.gangs, &together.started, &mut corrections) {
+                // It may have been this gang's claim that left the nodes of other runs unused.
+                (corrections.max_singles, corrections.max_elastic) = (max_singles, u64::MAX);
                 continue;
             }
             outcome = Some(together);
