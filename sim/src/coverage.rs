@@ -171,6 +171,7 @@ marks! {
     NeverFits = "a run that fits nowhere was refused", true;
     Forgotten = "an old run was forgotten", true;
     PlanRefused = "a planned command no longer fitted", false;
+    StallJustified = "work was left for a good reason", false;
 }
 
 /// Counts of the marks that were reached, and of the faults that took effect.

@@ -28,6 +28,11 @@ pub(crate) trait LivenessDemand {
 
     /// Describes what is missing, or returns `None` if the demand is met. The text begins with the demand's title.
     fn find_missing(&mut self, world: &SimulatedWorld, healed: Micros) -> Option<String>;
+
+    /// Returns a reason outside the scheduler why the demand may stay unmet, if there is one.
+    fn justified(&self, _: &SimulatedWorld) -> Option<String> {
+        None
+    }
 }
 
 /// Creates the demands that a drained cluster must meet.

@@ -1,6 +1,6 @@
 //! Simulates one seed: faults and safety first, then healing and liveness.
 
-use crate::coverage::Coverage;
+use crate::coverage::{Coverage, Mark};
 use crate::faults::FaultKind;
 use crate::liveness;
 use crate::options::SimulationOptions;
@@ -140,7 +140,8 @@ fn too_short(world: &SimulatedWorld, options: &SimulationOptions) -> Option<Stri
     })
 }
 
-/// Runs the simulation until all `demands` are met. Returns descriptions of the demands that are overdue.
+/// Runs the simulation until all `demands` are met. Returns descriptions of the demands that are overdue without a
+/// reason.
 fn run_to_rest(
     world: &mut SimulatedWorld,
     mut demands: Vec<Box<dyn liveness::LivenessDemand>>,
@@ -155,9 +156,16 @@ fn run_to_rest(
         for demand in &mut demands {
             let Some(missing) = demand.find_missing(world, healed) else { continue };
             all = false;
-            if world.now().since(healed.max(demand.since())) > demand.within() {
-                return vec![missing];
+            if world.now().since(healed.max(demand.since())) <= demand.within() {
+                continue;
             }
+            return match demand.justified(world) {
+                None => vec![missing],
+                Some(_) => {
+                    world.coverage.mark(Mark::StallJustified);
+                    Vec::new()
+                }
+            };
         }
         if all {
             return Vec::new();

@@ -36,4 +36,10 @@ impl LivenessDemand for ALeaderIsElected {
             format!("L1 leader: none of the controllers {:?} leads: {}", world.healed_quorum, standing())
         })
     }
+
+    /// A change of members that begins just as the others freeze may leave the healed controllers without a majority.
+    fn justified(&self, world: &SimulatedWorld) -> Option<String> {
+        let decides = world.is_quorum(&world.healed_quorum);
+        (!decides).then(|| "the healed controllers are no quorum any more".to_owned())
+    }
 }

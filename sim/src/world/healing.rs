@@ -39,7 +39,7 @@ impl SimulatedWorld {
 
     /// Returns `true` if the controllers in `quorum` form a quorum, both by the newest membership and by the membership
     /// that each of them remembers.
-    fn is_quorum(&self, quorum: &BTreeSet<u64>) -> bool {
+    pub(crate) fn is_quorum(&self, quorum: &BTreeSet<u64>) -> bool {
         let majority = |voters: &[u64]| {
             voters.is_empty() || voters.iter().filter(|id| quorum.contains(id)).count() * 2 > voters.len()
         };
