@@ -128,6 +128,7 @@ impl CaseDriver<'_> {
             let phase = RentalPhase::Booting { until: now + self.cluster.pools[pool].boot_time };
             let owes_start = self.case.supplies[pool] == CaseSupply::ScalingVms && !self.has_shortage();
             self.rentals[node] = Some(TinyRental { phase, owes_start });
+            self.excuse_rentals_for_guests(pool);
         }
 
         if !reports.is_empty() {
@@ -290,6 +291,28 @@ impl CaseDriver<'_> {
     pub(super) fn excuse_rentals(&mut self) {
         for rental in self.rentals.iter_mut().flatten() {
             rental.owes_start = false;
+        }
+    }
+
+    /// Excuses the VMs that were requested earlier in the pools where runs of `home` wait. Such a guest goes home if the VM
+    /// that is requested there now is ready first, since a fallback may cost more for as long as the run lasts.
+    fn excuse_rentals_for_guests(&mut self, home: usize) {
+        let is_guest = |run: &usize| {
+            self.runs[*run].0.and_then(|id| self.state.home_pool(id)) == Some(self.pool_ids[home])
+        };
+        let hosts = Vec::from_iter(
+            self.cluster.list_waiting().filter(is_guest).map(|run| self.cluster.runs[run].pool),
+        );
+
+        for (node, rental) in self.rentals.iter_mut().enumerate() {
+            let pool = self.cluster.nodes[node].pool;
+            let ready = self.cluster.now + self.cluster.pools[pool].boot_time;
+            if let Some(TinyRental { phase: RentalPhase::Booting { until }, owes_start }) = rental
+                && *until < ready
+                && hosts.contains(&pool)
+            {
+                *owes_start = false;
+            }
         }
     }
 
