@@ -135,7 +135,9 @@ fn check_shares(
         node.is_some_and(|node| node.is_idle() && !waits(node.pool))
     };
     let is_spare = |id| is_idle(&id) && state.node(id).is_some_and(|node| node.pool != to);
-    let mut with = NaiveQuota::of(state, |id| counts(id) && !is_spare(id));
+    // A node whose drain ends in this entry may only be filling what a larger node leaves over.
+    let was_draining = |id| state.node(id).is_some_and(Node::gives_way);
+    let mut with = NaiveQuota::of(state, |id| counts(id) && !is_spare(id) && !was_draining(id));
     with.add(pool);
     for node in &taken.fair_share {
         let from =
