@@ -211,10 +211,13 @@ impl TinyCluster {
         })
     }
 
-    /// Returns whether a run waits in `pool`, and a unit or a booking ends within `time`.
+    /// Returns whether a run waits in `pool`, and a unit, its protection or a booking ends within `time`.
     pub(crate) fn may_start_within(&self, pool: usize, time: Seconds) -> bool {
         let ends = self.units.iter().filter_map(|unit| self.find_end(unit));
-        let mut changes = ends.chain(self.bookings.iter().flat_map(|booking| [booking.from, booking.until]));
+        let unprotected = self.units.iter().map(|unit| unit.started + self.pool_of(unit.run).min_run_time);
+        let mut changes = ends
+            .chain(unprotected.filter(|at| *at > self.now))
+            .chain(self.bookings.iter().flat_map(|booking| [booking.from, booking.until]));
         self.list_waiting().any(|run| self.runs[run].pool == pool)
             && changes.any(|change| (self.now..=self.now + time).contains(&change))
     }
