@@ -275,8 +275,15 @@ impl PoolScenario<'_> {
             return Err(self.explain_lack_of_room(nodes));
         }
 
-        // A run that requests distinct nodes gets several members on one VM only if too few VMs have capacity.
-        if who.has_requirement && self.view.input.state.wants_distinct_nodes(who.run) {
+        // A run that requests distinct nodes gets several members on one VM only if too few VMs have capacity, or if another
+        // gang counts on the VMs that it would spread over.
+        let state = self.view.input.state;
+        let is_counted_on = || {
+            state
+                .claims()
+                .any(|(id, claim)| id != who.run && claim.pool == self.view.id && claim.waits_for_nodes())
+        };
+        if who.has_requirement && state.wants_distinct_nodes(who.run) && !is_counted_on() {
             let distinct = Vec::from_iter(hosts.iter().map(|host| FittingHost { members: 1, ..*host }));
             if let Ok(places) = self.choose_gpus(who, demand, &distinct) {
                 return Ok(places);
