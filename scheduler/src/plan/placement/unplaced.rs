@@ -263,10 +263,12 @@ impl<'a> Unplaced<'a> {
         reservations.filter(|(_, other)| other.kind == ReservationKind::Claim && other.future_nodes > 0)
     }
 
-    /// Returns the reservation of the [distant](Self::distant) run.
+    /// Returns the reservation of the [distant](Self::distant) run, if it is the queue's first, and so binds all other runs.
     pub(crate) fn find_distant_reservation(&self) -> Option<&Reservation> {
         let mut reservations = self.timeline.reservations().iter();
-        reservations.find(|other| other.kind == ReservationKind::Queue && Some(other.run) == self.distant)
+        reservations
+            .find(|other| other.kind == ReservationKind::Queue)
+            .filter(|first| Some(first.run) == self.distant)
     }
 
     /// Returns whether a reservation counts on nodes that its run does not request now, so that other runs may not get them.
