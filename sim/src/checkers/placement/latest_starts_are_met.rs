@@ -10,6 +10,7 @@ use crate::checkers::{AppliedEntry, Checker};
 use crate::coverage::{Coverage, Mark};
 use crate::naive::demand::NaiveDemand;
 use crate::naive::elastic::list_elastic;
+use crate::naive::restrictions::is_restricted;
 use std::collections::BTreeMap;
 use tidegate_scheduler::event::What;
 use tidegate_scheduler::forecast::{Fork, explain};
@@ -115,6 +116,8 @@ fn find_blocked(at: &AppliedEntry<'_>, id: PoolId, pool: &Pool) -> Option<RunId>
         || !nodes.all(|(id, node)| node.is_ready() && !silent.contains(&id))
         || is_disturbed(at, id, pool)
         || !is_steady(at, id, pool)
+        // The forecast is made at the time of the entry before, and may count on a booking that has ended since.
+        || is_restricted(state, id, state.wall())
         || has_understated_attempt(at, id)
     {
         return None;
