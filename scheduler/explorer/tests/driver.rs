@@ -231,6 +231,9 @@ impl<'a> CaseDriver<'a> {
             self.release_promises_for_waiting_runs();
             self.excuse_rentals();
         }
+        if self.frees_owner_to_fall_back(time) {
+            self.excuse_rentals();
+        }
         self.drop_ended_bookings();
         self.report_completions();
         self.finish_provider_calls();
@@ -238,6 +241,15 @@ impl<'a> CaseDriver<'a> {
         if !self.report_stops() {
             self.plan_until_quiet();
         }
+    }
+
+    /// Returns whether the delay of an owner's fallback ends at `time`. Its start there goes before any borrower's claim.
+    fn frees_owner_to_fall_back(&self, time: Seconds) -> bool {
+        let cluster = &self.cluster;
+        cluster.list_waiting().any(|run| {
+            cluster.runs[run].queued + cluster.pools[0].fallback_after == time
+                && cluster.teams[cluster.job(run).team].guarantee > 0
+        })
     }
 
     fn release_promises_for_waiting_runs(&mut self) {
