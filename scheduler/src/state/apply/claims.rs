@@ -109,8 +109,21 @@ impl State {
         }
     }
 
-    /// Sets or clears the pinned run of a pool. A pin only preserves the present order, so the pool needs no new pass.
-    pub(super) fn pin_run(&mut self, pool: PoolId, run: Option<RunId>) -> Option<()> {
+    /// A first pin only preserves the present order. The end of one changes it, so the pool then needs another pass.
+    pub(super) fn apply_pin(
+        &mut self,
+        pool: PoolId,
+        run: Option<RunId>,
+        context: &mut ApplyContext<'_>,
+    ) -> bool {
+        if self.pinned_run(pool).is_some() {
+            context.touch(IndexUpdate::Pool(pool));
+        }
+        self.pin_run(pool, run).is_some()
+    }
+
+    /// Sets or clears the pinned run of a pool.
+    fn pin_run(&mut self, pool: PoolId, run: Option<RunId>) -> Option<()> {
         if !self.has_reached(migration::REARRANGEMENTS) || !run.is_none_or(|id| self.waits_in(id, pool)) {
             return None;
         }

@@ -78,7 +78,7 @@ impl State {
             }
             PlanCommand::Resize { run, by } => self.resize(*run, *by, context).is_some(),
             PlanCommand::Rearrange(decision) => self.rearrange(decision, context).is_some(),
-            PlanCommand::Pin { pool, run } => self.pin_run(*pool, *run).is_some(),
+            PlanCommand::Pin { pool, run } => self.apply_pin(*pool, *run, context),
             PlanCommand::RecordOverrun { fence } => {
                 self.attempt(*fence).cloned().is_some_and(|attempt| self.record_overrun(&attempt, context))
             }
