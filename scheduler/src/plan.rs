@@ -219,11 +219,8 @@ impl<'a> PlanningPass<'a> {
             let effects = stage.decide(plan);
             plan.mark_stops(id, first_command);
 
-            unplaced.nodes_for_stops = effects.missing_nodes;
-            unplaced.run_for_stops = effects.lacking_run;
-            unplaced.wanted_for_growth.retain(|(run, _)| !effects.refuted_growth.contains(run));
+            effects.record_in(&mut unplaced);
             for (run, places) in &effects.claims {
-                unplaced.kept.extend(places.iter().map(|place| place.node));
                 pay_claim(view, *run, places, growth, limit);
             }
         }

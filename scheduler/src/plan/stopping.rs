@@ -90,11 +90,21 @@ pub(super) struct StopStage<'a> {
 pub(super) struct StopEffects {
     pub(super) claims: Vec<(RunId, Vec<Place>)>,
     /// The number of new nodes that a gang needs in addition to its victims' places. They are requested first.
-    pub(super) missing_nodes: u64,
+    missing_nodes: u64,
     /// The run that lacks those nodes.
-    pub(super) lacking_run: Option<RunId>,
+    lacking_run: Option<RunId>,
     /// The elastic runs that would gain no member by a restart, although placement has found room for one.
-    pub(super) refuted_growth: Vec<RunId>,
+    refuted_growth: Vec<RunId>,
+}
+
+impl StopEffects {
+    /// Tells scaling which nodes the decisions of the stage need, and which they do not.
+    pub(super) fn record_in(&self, unplaced: &mut Unplaced<'_>) {
+        unplaced.nodes_for_stops = self.missing_nodes;
+        unplaced.run_for_stops = self.lacking_run;
+        unplaced.wanted_for_growth.retain(|(run, _)| !self.refuted_growth.contains(run));
+        unplaced.kept.extend(self.claims.iter().flat_map(|(_, places)| places).map(|place| place.node));
+    }
 }
 
 /// What the challengers so far leave to the later ones.
