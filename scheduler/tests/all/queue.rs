@@ -424,19 +424,21 @@ fn a_gang_that_waits_for_a_busy_node_does_not_block_other_pools() {
 /// The pool does not backfill, and its first run needs more nodes than it can have. So the second never gets a turn.
 #[test]
 fn a_gang_behind_a_more_urgent_run_does_not_block_other_pools() {
-    let mut cluster = with_running_limit(2);
-    let mut main = pool("main", 4, 1, 1);
-    main.policy.backfill = tidegate_scheduler::policy::Backfill::None;
-    cluster.apply_pool(main);
-    cluster.apply_pool(pool("other", 4, 1, 1));
-    cluster.submit(Submit { name: "urgent".into(), priority: 90, ..gang(2, Need::WholeNode) });
-    cluster.submit(gang(2, vcpu(1)));
-    cluster.advance(Millis::seconds(3600));
+    for limit in [2, 3] {
+        let mut cluster = with_running_limit(limit);
+        let mut main = pool("main", 4, 1, 1);
+        main.policy.backfill = tidegate_scheduler::policy::Backfill::None;
+        cluster.apply_pool(main);
+        cluster.apply_pool(pool("other", 4, 1, 1));
+        cluster.submit(Submit { name: "urgent".into(), priority: 90, ..gang(limit, Need::WholeNode) });
+        cluster.submit(gang(2, vcpu(1)));
+        cluster.advance(Millis::seconds(3600));
 
-    cluster.submit(Submit { pool: Some("other".into()), ..run("a", 2, vcpu(1)) });
-    cluster.advance(Millis::seconds(3600));
-    assert_eq!(running_runs(&cluster), ["a"; 2]);
-    cluster.check();
+        cluster.submit(Submit { pool: Some("other".into()), ..run("a", 2, vcpu(1)) });
+        cluster.advance(Millis::seconds(3600));
+        assert_eq!(running_runs(&cluster), ["a"; 2], "limit {limit}");
+        cluster.check();
+    }
 }
 
 /// The limit is six running elements, and three run. The other three are reserved for the gang, so nodes for other runs

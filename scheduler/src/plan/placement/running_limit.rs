@@ -134,11 +134,8 @@ impl RunningLimits {
             };
 
             // A workspace that is at its limit has no spare slots to reserve.
-            if let Some(max_running) =
-                input.state.workspace_of(workspace).and_then(|own| own.limits.max_running)
-                && limit.all > 0
-            {
-                limit.gang = find_gang_to_reserve(input, index, growth, workspace, max_running, released);
+            if limit.all > 0 {
+                limit.gang = find_gang_to_reserve(input, index, growth, workspace, limit.all, released);
             }
             limit
         });
@@ -156,13 +153,13 @@ pub(crate) fn find_reserved_gang(
     index: &Index,
     workspace: WorkspaceId,
 ) -> Option<(RunId, u32)> {
-    let max_running = input.state.workspace_of(workspace)?.limits.max_running?;
-    let gang =
-        find_gang_to_reserve(input, index, &mut Growth::of(input), workspace, max_running, &BTreeSet::new())?;
+    let free = RunningLimit::measure(input, workspace)?.all;
+    let gang = find_gang_to_reserve(input, index, &mut Growth::of(input), workspace, free, &BTreeSet::new())?;
     Some((gang.run, gang.members))
 }
 
-/// Returns the first gang of `workspace` that has waited for a long time and would start if not for `max_running`.
+/// Returns the first gang of `workspace` that has waited for a long time and would start if not for `max_running`, of
+/// which `free` slots are left.
 ///
 /// A gang that is short of nodes is skipped: it waits for nodes, and other runs are not in its way. Nodes that this
 /// pass has `released` do not count.
@@ -171,10 +168,11 @@ fn find_gang_to_reserve(
     index: &Index,
     growth: &mut Growth<'_>,
     workspace: WorkspaceId,
-    max_running: u32,
+    free: u32,
     released: &BTreeSet<NodeId>,
 ) -> Option<WaitingGang> {
     let state = input.state;
+    let max_running = state.workspace_of(workspace)?.limits.max_running?;
     let mut found: Option<WaitingGang> = None;
     for (id, pool) in state.pools().filter(|(_, pool)| pool.workspace == workspace) {
         let Some(queue) = index.queue(id) else { continue };
@@ -219,7 +217,7 @@ fn find_gang_to_reserve(
                     bookings: bookings::list_planned(input, id),
                 };
                 if found.is_none_or(|found| gang < found)
-                    && lacks_only_slots(input, queued, index.nodes().clone(), (gang, &min), released)
+                    && lacks_only_slots(input, queued, index.nodes().clone(), (gang, &min), free, released)
                 {
                     found = Some(gang);
                 }
@@ -237,11 +235,14 @@ fn lacks_only_slots<'q>(
     queued: QueuedPool<'q>,
     mut nodes: Nodes,
     (gang, demand): (WaitingGang, &Demand),
+    free: u32,
     released: &BTreeSet<NodeId>,
 ) -> bool {
     let QueuedPool { id, pool, growth, .. } = queued;
-    let mut limit =
-        RunningLimit { all: gang.members, after_stops: gang.members.into(), withheld: 0, gang: Some(gang) };
+
+    // With all the `free` slots, a larger and more urgent gang may be first in the pool, and keep this one waiting.
+    let all = free.max(gang.members);
+    let mut limit = RunningLimit { all, after_stops: all.into(), withheld: 0, gang: Some(gang) };
     let mut plan = Plan { over_quota: released.clone(), ..Plan::default() };
     let unplaced = PoolPlacement::new(input, queued, &mut nodes, &mut Vec::new(), &mut limit).place(
         &[],
