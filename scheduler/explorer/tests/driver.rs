@@ -36,7 +36,7 @@ const AFTERMATH: Seconds = 3 * HOUR;
 const MAX_PASSES: u32 = 1000;
 
 /// What happened in one case.
-#[derive(Debug, Default)]
+#[derive(Clone, Debug, Default)]
 pub(crate) struct CaseResult {
     /// The first breach of each kind for each run.
     pub(crate) breaches: Vec<PropertyBreach>,
@@ -62,6 +62,7 @@ pub(crate) fn play(case: &ExploredCase) -> CaseResult {
     })
 }
 
+#[derive(Clone)]
 struct CaseDriver<'a> {
     case: &'a ExploredCase,
     /// The rule that this play adds to the case. Such a play is only compared, and not judged.

@@ -1,7 +1,7 @@
 //! Plays the provider of VMs, with boot times and stock-outs, and checks property 13: no node is paid for in vain.
 
-use super::CaseDriver;
 use super::provider::SHARED_FAMILY;
+use super::{CaseDriver, MAX_PASSES};
 use crate::case::CaseSupply;
 use crate::spec::amounts::SHARE_OF_GPU;
 use crate::spec::finding::{BreachKind, PropertyBreach};
@@ -10,6 +10,7 @@ use crate::spec::{EXPECTED_BOOT_TIME, Seconds};
 use tidegate_scheduler::allowance::Allowance;
 use tidegate_scheduler::command::{ClientCommand, Command, Observation, QuotaKey};
 use tidegate_scheduler::ids::NodeId;
+use tidegate_scheduler::plan::REPLAN_INTERVAL;
 use tidegate_scheduler::policy::Scarcity;
 use tidegate_scheduler::resources::Tier;
 use tidegate_scheduler::state::apply::Changes;
@@ -329,6 +330,21 @@ impl CaseDriver<'_> {
         }
     }
 
+    /// Plays a copy of the case on without further events, and returns whether the idle VM at `node` gets a run.
+    fn is_used_before_release(&self, node: usize) -> bool {
+        let mut future = self.clone();
+        while future.passes < MAX_PASSES {
+            let replan = future.cluster.now + REPLAN_INTERVAL.0 / 1000;
+            future.wake_at(future.find_next_wakeup().map_or(replan, |time| time.min(replan)));
+
+            match future.rentals[node].filter(|_| future.node_ids[node] == self.node_ids[node]) {
+                Some(TinyRental { phase: RentalPhase::Idle { .. }, .. }) => {}
+                rental => return rental.is_some_and(|rental| rental.phase == RentalPhase::Busy),
+            }
+        }
+        false
+    }
+
     /// Checks, at rest, that every VM has run something, and that none idles for longer than its pool's idle time unless a
     /// start is near.
     pub(super) fn check_rentals(&mut self) {
@@ -352,7 +368,8 @@ impl CaseDriver<'_> {
             let boot = EXPECTED_BOOT_TIME.max(self.cluster.pools[pool].boot_time);
 
             // A VM that is ready sooner than expected may wait for a start that comes before its release.
-            if owes_start && !self.cluster.may_start_within(pool, release.saturating_sub(now)) {
+            let may_wait = self.cluster.may_start_within(pool, release.saturating_sub(now));
+            if owes_start && !may_wait && !self.is_used_before_release(node) {
                 self.record(PropertyBreach::new(BreachKind::WastedRental, now));
             } else if now > release && !self.cluster.may_start_within(pool, boot) {
                 self.record(PropertyBreach::new(BreachKind::IdleRental, now));

@@ -12,7 +12,7 @@ use crate::plan::assertions::must_exist;
 use crate::plan::pass::{Plan, PlanInput};
 use crate::plan::placement::eligibility::Eligibility;
 use crate::plan::placement::running_limit::RunningLimit;
-use crate::plan::placement::timeline::{PoolInPass, PoolTimeline};
+use crate::plan::placement::timeline::{PoolInPass, PoolTimeline, ReservationKind};
 use crate::plan::placement::unplaced::{EqualGangs, ScatteredGang, Unplaced};
 use crate::state::State;
 use crate::state::pools::Pool;
@@ -55,6 +55,7 @@ pub(super) fn count_wanted_nodes(
 
     let claimed: usize = unplaced.list_rented_gangs().map(|(_, claim)| claim.future_nodes).sum();
     supply.coming = supply.coming.saturating_sub(claimed as u64);
+    let unclaimed = supply.coming;
     let gangs = plan_gang_requests(view, unplaced, &mut supply, corrections, plan);
     let for_scattered =
         unplaced.scattered.map_or(0, |gang| count_extra_nodes(input, gang, &mut supply, plan));
@@ -81,7 +82,8 @@ pub(super) fn count_wanted_nodes(
     let still_free = open.min(growth.saturating_sub(for_scattered)).saturating_sub(singles);
 
     // The trial of the nodes that go with stops knew nothing of the nodes for other runs, so it waits until those are ready.
-    let with_stops = if for_gangs + singles + needed.min(coming) > 0 { 0 } else { unplaced.nodes_for_stops };
+    let for_others = for_gangs + singles + (unclaimed - coming.saturating_sub(needed));
+    let with_stops = if for_others > 0 { 0 } else { unplaced.nodes_for_stops };
     let for_stops = with_stops.saturating_sub(left_over).min(still_free);
     let for_both = (unplaced.elastic_nodes + with_stops).saturating_sub(left_over).min(still_free);
     let elastic = (for_both - for_stops).min(corrections.max_elastic);
@@ -278,9 +280,10 @@ fn count_usable_places(
     let booked = PoolTimeline::new(unplaced.timeline.bookings.clone());
     let free = count_free_places(view, unplaced, &booked, gangs).saturating_sub(used);
 
-    // A gang that waits although enough is free is kept from that by the reservation of another run.
-    let has_reservation = unplaced.timeline.reservations().iter().any(|other| other.run == gangs.first);
-    if free < gangs.members.into() || has_reservation {
+    // A gang that waits although enough is free is kept from that by the reservation of a run ahead of it.
+    let mut reservations = unplaced.timeline.reservations().iter();
+    let first = reservations.find(|other| other.run == gangs.first || other.kind == ReservationKind::Queue);
+    if free < gangs.members.into() || first.is_some_and(|first| first.run == gangs.first) {
         return (free, true);
     }
     let unreserved = free.min(count_free_places(view, unplaced, &unplaced.timeline, gangs));
