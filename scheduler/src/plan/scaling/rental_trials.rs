@@ -259,14 +259,15 @@ fn spare_nodes(batches: &mut [GangBatch], mut unused: u64) {
 fn is_count_exact(view: PoolInPass<'_>, unplaced: &Unplaced<'_>, wanted: &WantedNodes, growth: u64) -> bool {
     let state = view.input.state;
 
-    // A distant run stays first, so no gang behind it gets to reserve the nodes that it leaves over. After a failure it counts
-    // on no new node until one has come.
+    // A distant run stays first, so no gang behind it gets to reserve the nodes that it leaves over. After a failure, the
+    // pool's or its own, it counts on no new node until one has come.
+    let is_pausing = |id| state.run(id).is_some_and(|run| run.gang_at() > view.input.now);
     let reserved: usize = unplaced.timeline.reservations().iter().map(|other| other.future_nodes).sum();
     let lost = count_lost_nodes(view.input, (view.id, view.pool), view.nodes);
     let coming = view.nodes.pool(view.id).map_or(0, |nodes| nodes.coming().len() as u64);
     let is_uncontested = match unplaced.distant {
         None => unplaced.gangs.is_empty(),
-        Some(_) if view.has_just_failed() => false,
+        Some(distant) if view.has_just_failed() || is_pausing(distant) => false,
         Some(distant) => {
             unplaced.gangs.first().is_none_or(|(_, first, _)| first.run() == distant)
                 && wanted.gangs.iter().all(|batch| !batch.is_granted)

@@ -156,7 +156,8 @@ impl PlacementTrial<'_> {
         let may_grow = started.iter().any(is_elastic) || !self.index.list_running_elastic(pool).is_empty();
         if !idle.is_subset(&idle_before) && may_grow {
             self.apply(std::mem::take(&mut remaining));
-            let elastic = self.index.list_running_elastic(pool);
+            let mut elastic = self.index.list_running_elastic(pool);
+            elastic.retain(|id| !self.should_have_ended(*id));
             let wanted = self.place(pool, &elastic, None, |_, unplaced, _| {
                 BTreeSet::from_iter(unplaced.wanted_for_growth.iter().map(|(_, node)| *node))
             })?;
@@ -176,6 +177,16 @@ impl PlacementTrial<'_> {
         let needed = self.count_filled_nodes(pool, &started)?;
         let dispensable = if may_grow { 0 } else { empty.saturating_sub(unused + needed) };
         Some(RentalOutcome { started, unused, dispensable, remaining })
+    }
+
+    /// Returns whether the run `id` is expected to end during the trial. No run ends there, so it would seem to be late, and
+    /// to have an unknown time left.
+    fn should_have_ended(&self, id: RunId) -> bool {
+        let members = self.state.run(id).and_then(|run| self.state.list_steady_members(run));
+        members
+            .into_iter()
+            .flatten()
+            .any(|member| (self.input.now..=self.state.now()).contains(&member.until))
     }
 
     /// Returns the number of nodes of `pool` that the runs which have `started` would need if they left no gaps.
