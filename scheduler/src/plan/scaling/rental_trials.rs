@@ -146,7 +146,7 @@ pub(super) fn choose_rentals(
         let Some(RentalOutcome { started, unused, .. }) = outcome else { return wanted };
 
         // Elastic runs give their nodes up first. The nodes that go with stops have had a trial of their own.
-        let unused = unused.saturating_sub(unplaced.nodes_for_stops);
+        let unused = unused.saturating_sub(wanted.coming_for_stops);
         if !is_in_doubt || unused == 0 || (wanted.elastic == 0 && for_singles <= below_min) {
             if can_tell_unused(input.state, unplaced, &wanted) {
                 spare_nodes(&mut wanted.gangs, unused.saturating_sub(for_singles + wanted.elastic));

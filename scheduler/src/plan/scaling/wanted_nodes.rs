@@ -37,6 +37,8 @@ pub(super) struct WantedNodes {
     pub(super) elastic: u64,
     /// The run whose stops some of the `optional` nodes go with.
     pub(super) challenger: Option<RunId>,
+    /// How many of the nodes that are coming already go with stops.
+    pub(super) coming_for_stops: u64,
 }
 
 /// Divides `supply` among the gangs, the other runs and the elastic runs, in that order. The pool is `below_min` nodes
@@ -82,7 +84,8 @@ pub(super) fn count_wanted_nodes(
     let still_free = open.min(growth.saturating_sub(for_scattered)).saturating_sub(singles);
 
     // The trial of the nodes that go with stops knew nothing of the nodes for other runs, so it waits until those are ready.
-    let for_others = for_gangs + singles + (unclaimed - coming.saturating_sub(needed));
+    let unassigned = coming.saturating_sub(needed);
+    let for_others = for_gangs + singles + (unclaimed - unassigned);
     let with_stops = if for_others > 0 { 0 } else { unplaced.nodes_for_stops };
     let for_stops = with_stops.saturating_sub(left_over).min(still_free);
     let for_both = (unplaced.elastic_nodes + with_stops).saturating_sub(left_over).min(still_free);
@@ -90,7 +93,16 @@ pub(super) fn count_wanted_nodes(
 
     let optional = for_scattered + for_stops + elastic;
     let challenger = unplaced.run_for_stops.filter(|_| for_stops > 0);
-    WantedNodes { gangs, singles, claimants: BTreeMap::new(), optional, elastic, challenger }
+    let coming_for_stops = unplaced.nodes_for_stops.min(unassigned);
+    WantedNodes {
+        gangs,
+        singles,
+        claimants: BTreeMap::new(),
+        optional,
+        elastic,
+        challenger,
+        coming_for_stops,
+    }
 }
 
 /// Returns how many new nodes a distant reservation withholds from all waiting runs of up to `members`, gangs and single runs
