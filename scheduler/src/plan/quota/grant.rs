@@ -51,7 +51,7 @@ pub(crate) fn grant(
         taken: NodesTakenInPass::default(),
         reserved_for: BTreeSet::new(),
         refused: BTreeMap::new(),
-        probed: BTreeSet::new(),
+        closed: BTreeSet::new(),
     };
     if let [single] = requests.as_mut_slice() {
         grants.grant_at_once(single, plan);
@@ -102,8 +102,8 @@ struct QuotaGrants<'a> {
     reserved_for: BTreeSet<Account>,
     /// The smallest batch that was refused since the last grant, by pool and `may_take`. Larger batches need not be tried.
     refused: BTreeMap<(PoolId, bool), u64>,
-    /// The pools that must probe, and have been granted their one batch. Several stages may each have asked for one.
-    probed: BTreeSet<PoolId>,
+    /// The pools that get no further batch in this pass. One that must probe gets only one, although several stages may ask.
+    closed: BTreeSet<PoolId>,
 }
 
 impl QuotaGrants<'_> {
@@ -123,7 +123,7 @@ impl QuotaGrants<'_> {
     fn grant_batch(&mut self, request: &NodeRequest, plan: &mut Plan) -> bool {
         let requester = (request.pool, request.may_take);
         let is_refused = self.refused.get(&requester).is_some_and(|batch| *batch <= request.batch);
-        if is_refused || self.probed.contains(&request.pool) {
+        if is_refused || self.closed.contains(&request.pool) {
             return false;
         }
 
@@ -135,18 +135,22 @@ impl QuotaGrants<'_> {
             self.reserved_for.insert(request.account.clone());
         } else {
             self.refused.insert(requester, request.batch);
-            // If the gang lost its quota to another request in this pass, replan its pool, because the gang no longer
-            // holds back the runs behind it.
+
+            // A gang that has lost its quota in this pass no longer holds back the runs behind it, so its pool plans again. That
+            // pool's other requests were tried together with the gang's, and wait for the new plan if the loss is final.
             let quota = self.input.state.quota();
             if request.batch > 1 && quota.room(&request.account, request.vcpu, self.now) >= request.batch {
                 plan.holds.insert(request.pool);
+                if !plan.list_renting_pools().is_empty() {
+                    self.closed.insert(request.pool);
+                }
             }
             return false;
         }
 
         let state = self.input.state;
         if state.pool(request.pool).is_some_and(|pool| must_probe(state, request.pool, pool)) {
-            self.probed.insert(request.pool);
+            self.closed.insert(request.pool);
         }
 
         // Nodes taken for this batch may free more quota than it needs, so refused requests get another chance.
