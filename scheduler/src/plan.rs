@@ -240,7 +240,7 @@ impl<'a> PlanningPass<'a> {
 
         let scaled = ScaledPool { id, pool, nodes, queues, elastic, growth: open, unkept };
         let requests = scaling::scale::scale(input, scaled, &unplaced, plan);
-        propose_claims(view, &requests, growth, limit, plan);
+        propose_claims(view, &unplaced, &requests, growth, limit, plan);
         self.requests.extend(requests);
     }
 }
@@ -257,6 +257,7 @@ fn keep_calendar(input: &PlanInput<'_>, index: &Index, id: PoolId, plan: &mut Pl
 /// Makes the claims that go with the `requests` of a pool known to the later pools, before any request is granted.
 fn propose_claims(
     view: PoolInPass<'_>,
+    unplaced: &Unplaced<'_>,
     requests: &[NodeRequest],
     growth: &mut Growth<'_>,
     limit: &mut RunningLimit,
@@ -266,7 +267,7 @@ fn propose_claims(
         pay_claim(view, run, &[], growth, limit);
         plan.proposed_claims.push(PlanCommand::ClaimStart { run, pool: view.id, places: Vec::new() });
     }
-    growth.quota_claims.update(view, requests, plan);
+    growth.quota_claims.update(view, unplaced, requests, plan);
 }
 
 /// Takes the quota and the slots of a new claim on `places`, or on new nodes, from what the later pools may use.

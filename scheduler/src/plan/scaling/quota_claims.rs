@@ -7,6 +7,7 @@ use crate::command::PlanCommand;
 use crate::ids::{PoolId, RunId, WorkspaceId};
 use crate::plan::pass::{Plan, PlanInput};
 use crate::plan::placement::timeline::PoolInPass;
+use crate::plan::placement::unplaced::Unplaced;
 use crate::plan::trial::is_limited;
 use crate::state::State;
 use crate::state::claims::QuotaClaim;
@@ -73,7 +74,13 @@ impl QuotaClaims {
     }
 
     /// Takes a pool's starts off its claims, ends those whose nodes have all come, and proposes those of its `requests`.
-    pub(crate) fn update(&mut self, view: PoolInPass<'_>, requests: &[NodeRequest], plan: &mut Plan) {
+    pub(crate) fn update(
+        &mut self,
+        view: PoolInPass<'_>,
+        unplaced: &Unplaced<'_>,
+        requests: &[NodeRequest],
+        plan: &mut Plan,
+    ) {
         let pool = view.id;
         if self.claims.values().any(|claim| claim.pool == pool) {
             for (run, places) in plan.list_starts() {
@@ -83,8 +90,11 @@ impl QuotaClaims {
             }
             self.claims.retain(|_, claim| claim.elements > 0);
 
-            // An unfinished pass may not have reached the runs, and a move may yet take the place of its stops.
-            let is_settled = !plan.unfinished.contains(&pool) && plan.stops.iter().all(|(id, _)| *id != pool);
+            // An unfinished pass may not have reached the runs, an elastic run may wait for later nodes too, and a move may yet
+            // take the place of the pass's stops.
+            let is_settled = !plan.unfinished.contains(&pool)
+                && !unplaced.has_gathering
+                && plan.stops.iter().all(|(id, _)| *id != pool);
             let oldest_coming = view.nodes.pool(pool).and_then(|nodes| nodes.coming().next());
             let is_over = |_: &RunId, claim: &mut QuotaClaim| {
                 claim.pool == pool
