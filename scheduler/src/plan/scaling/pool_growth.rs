@@ -83,9 +83,16 @@ pub(crate) fn count_lost_nodes(input: &PlanInput<'_>, (id, pool): (PoolId, &Pool
         return 0;
     }
     let is_replaced = |node: &Node| {
-        let is_going =
-            matches!(node.phase, NodePhase::Draining { why: Draining::Evicted } | NodePhase::Leaving);
-        node.pool == id && is_going && input.now.since(node.since) < REPLACEMENT_TIME
+        let is_evicted = node.phase == NodePhase::Draining { why: Draining::Evicted };
+        let is_recent = input.now.since(node.since) < REPLACEMENT_TIME;
+
+        // An evicted VM is released as soon as it is empty, however long its runs took to stop.
+        let is_going = if is_evicted {
+            is_recent || node.attempts.is_empty()
+        } else {
+            is_recent && node.phase == NodePhase::Leaving
+        };
+        node.pool == id && is_going
     };
     let lost = nodes.leaving_nodes().filter(|node| state.node(*node).is_some_and(is_replaced)).count() as u64;
     lost.saturating_sub(pool.nodes.saturating_sub(pool.settings.max_instances).into())
