@@ -329,8 +329,7 @@ pub(crate) fn drop_outdated(
         }
 
         // Nodes beyond the free quota are tried once that has been reclaimed.
-        let needed = own.iter().filter(|it| it.gang.is_some() || it.unclaimed > 0);
-        let count = needed.map(|request| request.nodes).sum::<u64>().min(growth.nodes(id, pool));
+        let count = count_tried_nodes(own).min(growth.nodes(id, pool));
         if count == 0 {
             continue;
         }
@@ -347,18 +346,26 @@ pub(crate) fn drop_outdated(
     }
 }
 
+/// Counts the nodes of `requests` on which a trial should see a start.
+fn count_tried_nodes(requests: &[NodeRequest]) -> u64 {
+    requests.iter().filter(|it| it.gang.is_some() || it.unclaimed > 0).map(|request| request.nodes).sum()
+}
+
 /// Drops those of `count` nodes for the `requests` of one pool that stay unused in `trial`, which keeps the others.
 fn drop_unused(trial: &mut PlacementTrial<'_>, requests: &mut [NodeRequest], count: u64) {
     let id = requests[0].pool;
     let before = trial.clone();
     let Some(mut outcome) = trial.try_rental(id, count, BootOrder::InTurn) else { return };
 
-    let mut kept = count;
+    // If a node within the free quota stays unused, so would all beyond it.
+    let wanted = count_tried_nodes(requests);
+    let mut unused = if outcome.unused > 0 { outcome.unused + wanted - count } else { 0 };
+    let mut kept = wanted;
     for request in requests.iter_mut().rev() {
-        let dropped = outcome.unused.min(request.unclaimed);
+        let dropped = unused.min(request.unclaimed);
         request.nodes -= dropped;
-        outcome.unused -= dropped;
-        kept = kept.saturating_sub(dropped);
+        unused -= dropped;
+        kept -= dropped;
     }
 
     // The dropped nodes would take the quota of VMs from the trials of later pools.
