@@ -137,7 +137,9 @@ pub(super) fn choose_rentals(
         }
 
         // Other runs get what the gangs' claims leave of each node, as it becomes ready.
-        if !has_rental || (is_in_doubt && supply.coming + count <= BootOrder::MAX_TURNS) {
+        let claimants = wanted.gangs.iter().filter(|batch| batch.claimant.is_some()).count();
+        let has_others = is_in_doubt || outcome.as_ref().is_some_and(|it| it.started.len() > claimants);
+        if !has_rental || (has_others && supply.coming + count <= BootOrder::MAX_TURNS) {
             let mut trial = fork();
             restore_pin(input.state, &mut trial, id, &wanted.gangs);
             trial.apply(predict_commands(view, unplaced, &wanted.gangs));
