@@ -31,6 +31,12 @@ pub(crate) fn grant(
     plan: &mut Plan,
 ) -> Quota {
     requests.retain(|request| request.nodes > 0);
+
+    // A growth was tried as a whole, and a part of its nodes might go unused.
+    for request in requests.iter_mut().filter(|request| request.is_for_growth) {
+        request.batch = request.nodes;
+    }
+
     let proposed = std::mem::take(&mut plan.proposed_claims);
     if mutants::is(Mutant::IgnoreQuota) {
         for request in &requests {
@@ -214,8 +220,9 @@ impl QuotaGrants<'_> {
 fn request_nodes(input: &PlanInput<'_>, request: &NodeRequest, nodes: u64, plan: &mut Plan) {
     assert!(nodes.is_multiple_of(request.batch), "nodes are requested in whole batches");
     let first = plan.commands.len();
-    for _ in 0..nodes / request.batch {
-        plan.request_nodes(request.pool, request.batch);
+    let together = if request.is_for_growth { 1 } else { request.batch };
+    for _ in 0..nodes / together {
+        plan.request_nodes(request.pool, together);
         if let Some(gang) = request.gang {
             plan.claim_start(input.state, gang, request.pool, Vec::new());
         }
