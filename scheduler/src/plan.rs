@@ -72,12 +72,30 @@ pub fn plan(input: &PlanInput<'_>, index: &mut Index, dirty: &BTreeSet<PoolId>) 
 }
 
 /// Runs one planning pass over the pools in `dirty`, and returns the plan with undo records for the capacity that it
-/// took. Each pass starts with a different pool, so that no pool is always the last when the step budget is too small
-/// for all.
+/// took.
 ///
 /// The index is left as if all placements had happened. A caller that does not apply the plan must give the capacity
 /// back with `Index::undo`.
 pub(crate) fn plan_ahead(
+    input: &PlanInput<'_>,
+    index: &mut Index,
+    dirty: &BTreeSet<PoolId>,
+) -> (Plan, Vec<TakenCapacity>) {
+    let (mut plan, taken) = run_stages(input, index, dirty);
+    trial::drop_unused_rentals(input, index, &mut plan);
+    (plan, taken)
+}
+
+/// Plans like [`plan`], for a simulated future. That does without the rehearsal, which takes several passes and very rarely
+/// changes a plan.
+pub(crate) fn plan_unrehearsed(input: &PlanInput<'_>, index: &mut Index, dirty: &BTreeSet<PoolId>) -> Plan {
+    let (plan, taken) = run_stages(input, index, dirty);
+    index.undo(taken);
+    plan
+}
+
+/// Each pass starts with a different pool, so that no pool is always the last when the step budget is too small for all.
+fn run_stages(
     input: &PlanInput<'_>,
     index: &mut Index,
     dirty: &BTreeSet<PoolId>,
@@ -109,12 +127,13 @@ pub(crate) fn plan_ahead(
     for workspace in workspaces {
         offers::serve_queues(&mut pass, index, &mut limits, workspace);
     }
-    let PlanningPass { mut plan, taken, requests, candidates, .. } = pass;
+    let PlanningPass { mut plan, taken, requests, candidates, mut kept, .. } = pass;
     let vm_quota = quota::grant::grant(input, index, requests, &mut plan);
     if input.drain == DrainMode::No {
         scaling::serverless_pools::delete_unused(input, &mut plan);
         moves::decide(input, index, candidates, vm_quota, &mut plan);
     }
+    plan.spared.append(&mut kept);
     plan.drop_needless_pins();
     cluster::retention::retain(input, &mut plan);
     (plan, taken)
@@ -138,7 +157,7 @@ struct PlanningPass<'a> {
     requests: Vec<NodeRequest>,
     /// The starts so far that have a known end, at which they give their quota back.
     started: Vec<TimedCharge>,
-    /// The nodes of serverless pools that are kept for the waiting runs of those pools.
+    /// The nodes that are kept for the waiting and the growing runs of their pools.
     kept: BTreeSet<NodeId>,
     growth: Growth<'a>,
     candidates: MoveCandidates,
@@ -234,9 +253,7 @@ impl<'a> PlanningPass<'a> {
             queue::overruns::record_overrun(view, plan);
         }
         unplaced.kept.extend(unplaced.wanted_for_growth.iter().map(|(_, node)| node));
-        if pool.offer.is_some() {
-            self.kept.extend(&unplaced.kept);
-        }
+        self.kept.extend(&unplaced.kept);
 
         let scaled = ScaledPool { id, pool, nodes, queues, elastic, growth: open, unkept };
         let requests = scaling::scale::scale(input, scaled, &unplaced, plan);

@@ -122,5 +122,5 @@ impl Fork {
 
 fn list_reservations(fork: Fork, pool: PoolId) -> Vec<ReservedNodes> {
     let mut present = IndexedFork::of(fork);
-    plan::plan(&present.fork.plan_input(), &mut present.index, &BTreeSet::from([pool])).kept
+    plan::plan_unrehearsed(&present.fork.plan_input(), &mut present.index, &BTreeSet::from([pool])).kept
 }

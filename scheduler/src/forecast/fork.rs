@@ -186,7 +186,7 @@ impl IndexedFork {
     pub(super) fn plan(&mut self) -> Plan {
         let mut dirty = self.index.take_dirty();
         dirty.append(&mut self.holds);
-        let plan = plan::plan(&self.fork.plan_input(), &mut self.index, &dirty);
+        let plan = plan::plan_unrehearsed(&self.fork.plan_input(), &mut self.index, &dirty);
         self.holds.clone_from(&plan.holds);
         plan
     }

@@ -68,7 +68,7 @@ pub(super) fn find_own_run_first(
 
     // Plan the pool again to learn which of the earlier runs have been promised quota.
     let crate::plan::Plan { promised, kept, .. } =
-        crate::plan::plan(&input, &mut present.index, &BTreeSet::from([run.pool]));
+        crate::plan::plan_unrehearsed(&input, &mut present.index, &BTreeSet::from([run.pool]));
     let shares = PoolShares::new(&input, pool);
     let mut ahead = promised.into_iter().filter(|first| shares.is_ahead(*first, id));
 

@@ -84,7 +84,8 @@ pub struct Plan {
     pub holds: BTreeSet<PoolId>,
     /// Nodes above a quota. No run starts on them, and this pass releases the idle ones.
     pub over_quota: BTreeSet<NodeId>,
-    /// Idle nodes that are not released yet, because they are kept warm or a running run is about to move there.
+    /// Idle nodes that are not released yet, because they are kept warm or a running run is about to move there. Once the pass
+    /// is over, also those that are kept for the runs of their pool.
     pub(crate) spared: BTreeSet<NodeId>,
     /// The nodes that give way to a serverless run, and whose drain therefore goes on.
     pub(crate) giving_way: BTreeSet<NodeId>,
@@ -96,6 +97,8 @@ pub struct Plan {
     pub(crate) promised: Vec<RunId>,
     /// The claims that go with the requests for nodes which have not been granted yet. Trials of later pools respect them.
     pub(crate) proposed_claims: Vec<PlanCommand>,
+    /// The pools whose rentals depend on more than a count of single runs, and are rehearsed once the plan is finished.
+    pub(crate) doubtful_rentals: BTreeSet<PoolId>,
     /// The positions of the commands that stop runs for others, or rent nodes to go with such stops, each with its pool.
     pub(crate) stops: Vec<(PoolId, Range<usize>)>,
     /// The number of times that the pass examined a demand, or a branch of several. It is a measure of the pass's cost.
@@ -209,6 +212,32 @@ impl Plan {
             _ => true,
         });
         self.unfinished.extend(pools);
+    }
+
+    /// Takes the last `count` nodes that `pool` requests out of a finished plan, with the claims that they leave without any.
+    pub(super) fn drop_rentals(&mut self, pool: PoolId, mut count: u32) {
+        self.stops.clear();
+        for at in (0..self.commands.len()).rev() {
+            let requested = match self.commands[at] {
+                PlanCommand::RequestNode { pool: other } if other == pool => 1,
+                PlanCommand::RequestNodes { pool: other, count } if other == pool => count,
+                _ => continue,
+            };
+            if count < requested {
+                if count > 0 {
+                    self.commands[at] = PlanCommand::RequestNodes { pool, count: requested - count };
+                }
+                return;
+            }
+
+            // A gang's claim follows its nodes.
+            let has_claim = matches!(&self.commands[at + 1..], [PlanCommand::ClaimStart { places, .. }, ..] if places.is_empty());
+            self.commands.drain(at..=at + usize::from(has_claim));
+            count -= requested;
+        }
+        self.commands.retain(
+            |command| !matches!(command, PlanCommand::ClaimQuota { pool: other, .. } if *other == pool),
+        );
     }
 
     pub(super) fn request_nodes(&mut self, pool: PoolId, count: u64) {

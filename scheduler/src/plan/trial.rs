@@ -5,8 +5,10 @@
 //! pass, so it knows every rule that placement has. The decision stands only if its run starts, and a
 //! [claim](crate::state::claims) then keeps that start.
 
+mod rehearsal;
 mod rental;
 
+pub(super) use rehearsal::drop_unused_rentals;
 pub(super) use rental::{BootOrder, RentalOutcome};
 
 use super::bookings::list_planned;

@@ -165,6 +165,18 @@ pub(super) fn choose_rentals(
     }
 }
 
+/// Returns whether the `wanted` nodes depend on more than a count of single runs, and not on the domains that they get.
+pub(super) fn needs_rehearsal(
+    view: PoolInPass<'_>,
+    unplaced: &Unplaced<'_>,
+    wanted: &WantedNodes,
+    growth: u64,
+) -> bool {
+    let is_plain =
+        wanted.optional == 0 && unplaced.gangs.is_empty() && is_count_exact(view, unplaced, wanted, growth);
+    !is_plain && !needs_domain(view.input.state, unplaced, wanted)
+}
+
 /// Returns the claims of the gangs of `batches`, which keep the idle nodes too. Without any, returns the releases of the idle
 /// nodes that are due before a new one is ready.
 fn predict_commands(
@@ -290,8 +302,13 @@ fn is_count_exact(view: PoolInPass<'_>, unplaced: &Unplaced<'_>, wanted: &Wanted
 /// Returns `false` if the nodes that stay idle in a trial may be those of a gang that needs a single domain, and no
 /// reservation withholds new nodes from the other runs.
 fn can_tell_unused(state: &State, unplaced: &Unplaced<'_>, wanted: &WantedNodes) -> bool {
-    let has_untried = wanted.gangs.iter().any(|batch| batch.is_granted && !batch.is_tried(state));
-    (!has_untried && unplaced.scattered.is_none()) || unplaced.reserves_new_nodes(state)
+    !needs_domain(state, unplaced, wanted) || unplaced.reserves_new_nodes(state)
+}
+
+/// Returns whether some of the nodes are for a gang that needs a single domain.
+fn needs_domain(state: &State, unplaced: &Unplaced<'_>, wanted: &WantedNodes) -> bool {
+    unplaced.scattered.is_some()
+        || wanted.gangs.iter().any(|batch| batch.is_granted && !batch.is_tried(state))
 }
 
 /// Drops the nodes for single and elastic runs that the pools which were planned later have left without quota or slots. Not

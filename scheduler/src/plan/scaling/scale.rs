@@ -1,7 +1,7 @@
 //! Scales a pool: requests more nodes for queued runs, and releases nodes after their idle time.
 
 use super::node_request::NodeRequest;
-use super::rental_trials::choose_rentals;
+use super::rental_trials::{choose_rentals, needs_rehearsal};
 use super::wanted_nodes::{NodeSupply, WantedNodes};
 use crate::command::{PlanCommand, ReleaseReason};
 use crate::ids::{NodeId, PoolId, RunId};
@@ -10,7 +10,7 @@ use crate::isolation::Isolation;
 use crate::mutants::{self, Mutant};
 use crate::plan::assertions::must_exist;
 use crate::plan::pass::{DrainMode, Plan, PlanInput};
-use crate::plan::placement::timeline::STORING_TIME;
+use crate::plan::placement::timeline::{PoolInPass, STORING_TIME};
 use crate::plan::placement::unplaced::Unplaced;
 use crate::state::State;
 use crate::state::nodes::{Draining, NodePhase};
@@ -289,6 +289,10 @@ fn plan_node_requests(
     }
     let supply = NodeSupply { coming, open, growth, limit: unplaced.limit };
     let mut wanted = choose_rentals(input, scaled, unplaced, supply, below_min, plan);
+    let view = PoolInPass { input, id, pool, nodes: scaled.nodes };
+    if growth > 0 && !is_probing && needs_rehearsal(view, unplaced, &wanted, growth) {
+        plan.doubtful_rentals.insert(id);
+    }
     wanted.gangs.retain(|batch| batch.nodes > 0);
 
     let plain = NodeRequest::new(input, id, pool, serving, nodes);
