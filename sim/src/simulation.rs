@@ -108,13 +108,13 @@ fn judge(world: &mut SimulatedWorld, options: &SimulationOptions) -> SimulationV
     if world.problems.is_empty() {
         world.heal();
     }
-    let mut stuck = if world.problems.is_empty() { run_to_rest(world, liveness::all()) } else { Vec::new() };
+    let mut stuck =
+        if world.problems.is_empty() { run_to_rest(world, liveness::all(), None) } else { Vec::new() };
     if world.problems.is_empty()
         && stuck.is_empty()
         && let Some(force) = world.swarm.drains
     {
-        world.drain(force);
-        stuck = run_to_rest(world, liveness::drained_demands());
+        stuck = run_to_rest(world, liveness::drained_demands(), Some(force));
     }
     if world.problems.is_empty() && stuck.is_empty() {
         world.compare_all();
@@ -141,13 +141,19 @@ fn too_short(world: &SimulatedWorld, options: &SimulationOptions) -> Option<Stri
 }
 
 /// Runs the simulation until all `demands` are met. Returns descriptions of the demands that are overdue without a
-/// reason.
+/// reason. `drain` says whether the cluster is being stopped, and if so whether by force.
 fn run_to_rest(
     world: &mut SimulatedWorld,
     mut demands: Vec<Box<dyn liveness::LivenessDemand>>,
+    drain: Option<bool>,
 ) -> Vec<String> {
     let healed = world.now();
     while world.now().since(healed) < REST {
+        // A replacement that is under way may start another controller.
+        if let Some(force) = drain {
+            world.drain(force);
+        }
+
         world.run_until(world.now().after(Micros::seconds(1)));
         if !world.problems.is_empty() {
             return Vec::new();

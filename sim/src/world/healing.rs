@@ -152,12 +152,14 @@ impl SimulatedWorld {
         commands.into_iter().for_each(|command| self.send_as_operator(command));
     }
 
-    /// Orders every controller of the healed quorum to release all nodes, as when a cluster is stopped.
+    /// Orders the controllers of the healed quorum that do not drain yet to release all nodes, as when a cluster is stopped.
     pub(crate) fn drain(&mut self, force: bool) {
         let ids: Vec<u64> = self.healed_quorum.iter().copied().collect();
         for id in ids {
-            if let Some(life) = self.controllers.get(&id).map(|controller| controller.life) {
-                let input = Box::new(Input::Drain { force });
+            if let Some(controller) = self.controllers.get(&id)
+                && !controller.core.as_ref().is_some_and(|core| core.is_draining())
+            {
+                let (life, input) = (controller.life, Box::new(Input::Drain { force }));
                 self.reach_controller(id, ToController::Input { life, input });
             }
         }
