@@ -165,7 +165,8 @@ pub(super) fn choose_rentals(
     }
 }
 
-/// Returns whether the `wanted` nodes depend on more than a count of single runs, and not on the domains that they get.
+/// Returns whether the `wanted` nodes depend on more than a count of single runs, and not on the domains that they get. The
+/// serverless queue also opens pools and moves runs for its rentals, so those cannot be dropped alone.
 pub(super) fn needs_rehearsal(
     view: PoolInPass<'_>,
     unplaced: &Unplaced<'_>,
@@ -174,7 +175,7 @@ pub(super) fn needs_rehearsal(
 ) -> bool {
     let is_plain =
         wanted.optional == 0 && unplaced.gangs.is_empty() && is_count_exact(view, unplaced, wanted, growth);
-    !is_plain && !needs_domain(view.input.state, unplaced, wanted)
+    !is_plain && view.pool.offer.is_none() && !needs_domain(view.input.state, unplaced, wanted)
 }
 
 /// Returns the claims of the gangs of `batches`, which keep the idle nodes too. Without any, returns the releases of the idle
