@@ -24,6 +24,8 @@ pub(crate) fn check_message(from: &SimulatedController, message: &PeerMessage, p
             broken(format!("votes for {to} in term {term}"));
         }
         PeerMessageKind::RequestVote if !voted(id) => broken(format!("stands for election in term {term}")),
+        // This only tells a former leader that its term is over.
+        PeerMessageKind::AppendResponse if *index == 0 => {}
         PeerMessageKind::AppendResponse if !reject && (from.disk.last() < *index || synced.term < *term) => {
             broken(format!("acknowledges entry {index} in term {term}"));
         }
