@@ -106,8 +106,10 @@ impl TinyCluster {
                 && of_other.has_gpus()
                 && !of_other.is_within_share()
         };
-        let has_rival =
-            reading == RuleReading::Must && !job.is_within_share() && self.units.iter().any(is_rival);
+        let has_borrower = || (0..TEAMS).any(|team| team != job.team && self.count_borrowed(team) > 0);
+        let has_rival = reading == RuleReading::Must
+            && !job.is_within_share()
+            && (self.units.iter().any(is_rival) || has_borrower());
         let is_exposed = !job.has_gpus() || has_rival;
         let is_covered = self.weigh_member(unit) * unit.size() > self.count_borrowed(victim.team);
         if is_exposed && !is_of_other_team && self.teams[job.team].guarantee > 0 && is_covered {

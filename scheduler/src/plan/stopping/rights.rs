@@ -419,7 +419,8 @@ impl<'a> Challenger<'a> {
         let is_covered = !self.guarantees.find_losses(unit, 0).are_permitted(Overshoot::Forbidden);
         is_covered
             && !self.is_of_other_team(unit.id)
-            && (self.measure_owned_use(unit.first().node) == 0 || self.has_rival_beyond_share())
+            && (self.measure_owned_use(unit.first().node) == 0
+                || (self.exceeds_share() && self.could_team_reclaim()))
     }
 
     /// Returns how much the challenger would hold of what teams have guarantees of, on nodes like `node`.

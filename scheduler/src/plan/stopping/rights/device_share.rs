@@ -31,9 +31,9 @@ impl Challenger<'_> {
         }
     }
 
-    /// Returns whether the challenger and a run of another team both need more than the share of their GPUs. No guarantee
-    /// covers either, so the victims of each could reclaim from the other.
-    pub(super) fn has_rival_beyond_share(&self) -> bool {
+    /// Returns whether an owner of the challenger's team could reclaim GPUs from another team, which borrows them or takes more
+    /// than their share of a node.
+    pub(super) fn could_team_reclaim(&self) -> bool {
         let state = self.view.input.state;
         let is_rival = |attempt: &Attempt| {
             attempt.granted().gpu_milli > 0
@@ -41,8 +41,8 @@ impl Challenger<'_> {
                 && state.exceeds_device_share(attempt)
                 && self.is_of_other_team(attempt.slot.run)
         };
-        self.exceeds_share()
-            && *self.has_rival.get_or_init(|| state.attempts().any(|(_, attempt)| is_rival(attempt)))
+        self.guarantees.has_borrower_besides(state.find_subject(self.id, self.view.pool).team)
+            || *self.has_rival.get_or_init(|| state.attempts().any(|(_, attempt)| is_rival(attempt)))
     }
 
     fn reclaims_share_beside(&self, other: &Attempt) -> bool {
