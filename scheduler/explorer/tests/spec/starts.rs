@@ -6,6 +6,7 @@ use super::cluster::{
 use super::finding::{BreachKind, PropertyBreach};
 use super::gpu_set::GpuSet;
 use super::order::StartEffect;
+use super::rights::list_orders;
 use super::{EXPECTED_BOOT_TIME, RuleReading};
 
 /// Checks the starts and moves that lead from `before` to `after`, and updates the promises in `after`.
@@ -17,11 +18,18 @@ pub(crate) fn check_starts(
     let is_new = |unit: &RunningUnit| before.units.iter().all(|old| old.id != unit.id);
     let started: Vec<RunningUnit> = after.units.iter().filter(|unit| is_new(unit)).cloned().collect();
     // An elastic run gets its further members after all other starts, although the entry lists them with its first ones.
-    let mut widened_last = started.clone();
-    widened_last.sort_by_key(|unit| unit.size() > after.job(unit.run).min_size);
+    // Several such runs take turns, so any of them may get the last member.
     let illegal = after.list_illegal_starts(&started, before);
-    if !illegal.is_empty() && !after.list_illegal_starts(&widened_last, before).is_empty() {
-        breaches.extend(illegal);
+    if !illegal.is_empty() {
+        let (widened, plain): (Vec<_>, Vec<_>) =
+            started.iter().partition(|unit| unit.size() > after.job(unit.run).min_size);
+        let is_legal = |order: &Vec<&RunningUnit>| {
+            let units = Vec::from_iter(plain.iter().chain(order).map(|unit| (*unit).clone()));
+            after.list_illegal_starts(&units, before).is_empty()
+        };
+        if !list_orders(&widened).iter().any(is_legal) {
+            breaches.extend(illegal);
+        }
     }
     breaches.extend(started.iter().filter_map(|unit| after.check_model_choice(unit)));
     if !started.is_empty() {
