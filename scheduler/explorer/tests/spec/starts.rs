@@ -105,17 +105,22 @@ impl TinyCluster {
 
     /// A claim needs its quota and its slots when it is made: at once, or when the units that are stopping have ended.
     fn check_claim(&self, run: usize, started: &[RunningUnit]) -> Option<PropertyBreach> {
-        // An owner may start whatever others borrow, so those that have `started` in the entry may have come after the claim.
-        let is_owner = |unit: &RunningUnit| {
-            started.iter().any(|new| new.id == unit.id) && self.is_guaranteed(unit.run, 0)
-        };
+        // An owner may start whatever others borrow, and a holder needs no quota in its booking. So those that have `started`
+        // in the entry may have come after the claim.
+        let is_new = |unit: &RunningUnit| started.iter().any(|new| new.id == unit.id);
+        let is_booked =
+            |unit: &RunningUnit| is_new(unit) && self.find_shelter(unit.run, 0).contains(unit.gpus());
+        let is_owner = |unit: &RunningUnit| is_new(unit) && self.is_guaranteed(unit.run, 0);
+
         let stopped = self.without(|unit| unit.notice.is_some());
         let is_paid = [self, &stopped].iter().any(|cluster| {
-            let mut lending_all = (*cluster).clone();
+            let mut lending_all = cluster.without(is_booked);
             lending_all.teams.iter_mut().for_each(|quota| quota.lending_limit = None);
             i64::from(self.job(run).min_size) <= cluster.count_free_slots(run, RuleReading::May)
                 && !lending_all.is_at_limit(run, RuleReading::May)
-                && !cluster.without(is_owner).is_at_limit(run, RuleReading::May)
+                && !cluster
+                    .without(|unit| is_owner(unit) || is_booked(unit))
+                    .is_at_limit(run, RuleReading::May)
         });
         (!is_paid).then(|| self.report(BreachKind::IllegalStart, run).with(["claim"]))
     }
