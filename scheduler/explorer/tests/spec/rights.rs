@@ -99,6 +99,26 @@ impl TinyCluster {
             return true;
         }
         // A run that no guarantee would cover does not preempt its own team's runs within the guarantee.
+        let is_covered = self.weigh_member(unit) * unit.size() > self.count_borrowed(victim.team);
+        if self.is_exposed(run, reading)
+            && !is_of_other_team
+            && self.teams[job.team].guarantee > 0
+            && is_covered
+        {
+            return false;
+        }
+
+        let reclaims =
+            is_of_other_team && victim.has_gpus() && self.is_guaranteed(run, size * job.gpus_per_member);
+        let wins_by_band = pool.preempts_by_band && victim.band < job.band;
+        let may_win_by_share = pool.preempts_by_share && victim.band == job.band && is_of_other_team;
+        let wins = reclaims || wins_by_band || (may_win_by_share && reading == RuleReading::May);
+        wins && !self.is_protected(unit)
+    }
+
+    /// Returns whether no guarantee would protect `run` from the owners of another team.
+    fn is_exposed(&self, run: usize, reading: RuleReading) -> bool {
+        let job = self.job(run);
         let is_rival = |other: &RunningUnit| {
             let of_other = self.job(other.run);
             self.runs[other.run].pool == self.runs[run].pool
@@ -110,18 +130,7 @@ impl TinyCluster {
         let has_rival = reading == RuleReading::Must
             && !job.is_within_share()
             && (self.units.iter().any(is_rival) || has_borrower());
-        let is_exposed = !job.has_gpus() || has_rival;
-        let is_covered = self.weigh_member(unit) * unit.size() > self.count_borrowed(victim.team);
-        if is_exposed && !is_of_other_team && self.teams[job.team].guarantee > 0 && is_covered {
-            return false;
-        }
-
-        let reclaims =
-            is_of_other_team && victim.has_gpus() && self.is_guaranteed(run, size * job.gpus_per_member);
-        let wins_by_band = pool.preempts_by_band && victim.band < job.band;
-        let may_win_by_share = pool.preempts_by_share && victim.band == job.band && is_of_other_team;
-        let wins = reclaims || wins_by_band || (may_win_by_share && reading == RuleReading::May);
-        wins && !self.is_protected(unit)
+        !job.has_gpus() || has_rival
     }
 
     /// Returns whether `run` may preempt `unit` for the CPUs and memory that come with its team's guaranteed devices. A unit
@@ -305,6 +314,12 @@ impl TinyCluster {
         let own = ways.iter().filter(is_loss).filter(|way| self.job(way.unit.run).team == job.team);
         let lost: u32 =
             own.clone().map(|way| self.weigh_member(way.unit) * (way.unit.size() - way.restart_size)).sum();
+        let preempted = own.clone().filter(|way| way.kind == NoticeKind::Preempt);
+        let forfeits = preempted.count() > 0 && lost > self.count_borrowed(job.team);
+        if forfeits && self.is_exposed(run, RuleReading::Must) {
+            return true;
+        }
+
         let count_returning =
             |way: &GivingWay<'_>| if way.restart_size > 0 { 1 } else { self.job(way.unit.run).min_size };
         let weights = own.map(|way| self.weigh_member(way.unit) * count_returning(way));

@@ -95,6 +95,14 @@ impl<'a> TeamLosses<'a> {
         self
     }
 
+    /// Returns the losses of one unit, as caused by a run of the same team that gets none of the guarantee in its place.
+    pub(super) fn into_forfeited(mut self) -> TeamLosses<'a> {
+        for loss in self.0.values_mut() {
+            *loss = AccountLoss { inherited: Some(0), smallest: 0, ..*loss };
+        }
+        self
+    }
+
     /// Takes back a stop that a graver stop of the same unit replaces.
     pub(super) fn remove(&mut self, other: &TeamLosses<'a>) {
         for (account, loss) in &other.0 {

@@ -350,6 +350,11 @@ impl<'a> Challenger<'a> {
             return if severity == StopSeverity::Recall { losses.into_recalled() } else { losses };
         }
 
+        // Each victim alone may be borrowed, although the guarantee covers one of them.
+        if severity == StopSeverity::Preempt && self.is_uncovered_on(unit.first().node) {
+            return self.guarantees.find_losses(unit, restart_size).into_forfeited();
+        }
+
         // What a team's runs take from each other matters only if a victim could reclaim it from another team.
         let team = self.view.input.state.find_subject(self.id, self.view.pool).team;
         if severity == StopSeverity::Recall || !self.guarantees.has_borrower_besides(team) {
@@ -417,10 +422,12 @@ impl<'a> Challenger<'a> {
     /// Another team could then preempt the challenger, and `unit` would reclaim from that team, in a cycle.
     fn would_forfeit_guarantee(&self, unit: &StopUnit<'_>) -> bool {
         let is_covered = !self.guarantees.find_losses(unit, 0).are_permitted(Overshoot::Forbidden);
-        is_covered
-            && !self.is_of_other_team(unit.id)
-            && (self.measure_owned_use(unit.first().node) == 0
-                || (self.exceeds_share() && self.could_team_reclaim()))
+        is_covered && !self.is_of_other_team(unit.id) && self.is_uncovered_on(unit.first().node)
+    }
+
+    /// Returns whether its team's guarantee would protect none of the challenger, on nodes like `node`.
+    fn is_uncovered_on(&self, node: NodeId) -> bool {
+        self.measure_owned_use(node) == 0 || (self.exceeds_share() && self.could_team_reclaim())
     }
 
     /// Returns how much the challenger would hold of what teams have guarantees of, on nodes like `node`.
