@@ -253,7 +253,7 @@ impl<'a> PlanningPass<'a> {
             queue::overruns::record_overrun(view, plan);
         }
         unplaced.kept.extend(unplaced.wanted_for_growth.iter().map(|(_, node)| node));
-        self.kept.extend(&unplaced.kept);
+        self.kept.extend(unplaced.kept.union(&unplaced.kept_for_rental));
 
         let scaled = ScaledPool { id, pool, nodes, queues, elastic, growth: open, unkept };
         let requests = scaling::scale::scale(input, scaled, &unplaced, plan);

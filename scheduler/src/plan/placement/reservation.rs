@@ -54,7 +54,7 @@ pub(crate) struct PlannedStart {
     pub(crate) nodes: Vec<(NodeId, u32)>,
     /// The places of the members, if a scenario has chosen them.
     pub(crate) places: Vec<Place>,
-    future_nodes: usize,
+    pub(super) future_nodes: usize,
     /// The number of members that fit only once an attempt without a known end has ended.
     uncertain: u32,
     /// The eligibility under which the run fits on `nodes`.

@@ -86,6 +86,8 @@ pub(crate) struct Unplaced<'a> {
     pub(crate) first_single: Option<RunId>,
     /// Nodes that are not released, because waiting runs will have them.
     pub(crate) kept: BTreeSet<NodeId>,
+    /// The idle nodes of reservations that need new nodes too. They are kept unless the pool decides against renting.
+    pub(crate) kept_for_rental: BTreeSet<NodeId>,
     /// The nodes into which running elastic runs would grow. They are `kept` unless a trial refutes that growth.
     pub(crate) wanted_for_growth: Vec<(RunId, NodeId)>,
     /// Nodes on which nothing may be placed.
@@ -280,6 +282,11 @@ impl<'a> Unplaced<'a> {
                 && other.future_nodes > 0
                 && (is_gang || self.distant == Some(other.run))
         })
+    }
+
+    /// Returns whether a waiting run will have `node`, if the pool rents what that run lacks.
+    pub(crate) fn keeps(&self, node: NodeId) -> bool {
+        self.kept.contains(&node) || self.kept_for_rental.contains(&node)
     }
 
     /// Returns `true` if another node would help no run.

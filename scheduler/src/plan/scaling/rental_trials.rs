@@ -196,7 +196,7 @@ fn predict_commands(
     let ready = input.now.after(pool.usual_boot_time());
     let expiring =
         nodes.idle().take_while(|(since, _)| since.after(pool.settings.idle_time_before_scale_down) < ready);
-    let unkept = expiring.map(|(_, node)| node).filter(|node| !unplaced.kept.contains(node));
+    let unkept = expiring.map(|(_, node)| node).filter(|node| !unplaced.keeps(*node));
     let spare = nodes.serving().saturating_sub(min_nodes(pool, Some(nodes))) as usize;
     unkept.take(spare).map(|node| PlanCommand::ReleaseNode { node, reason: ReleaseReason::Idle }).collect()
 }

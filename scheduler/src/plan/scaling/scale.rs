@@ -62,11 +62,24 @@ pub(crate) fn scale(
     if replace_expiring(input, nodes, unplaced, plan) {
         return Vec::new();
     }
-    let released = release_idle(input, nodes, pool, unplaced, plan);
+
+    let first_release = plan.commands.len();
+    let released = release_idle(input, nodes, pool, unplaced, &unplaced.kept_for_rental, plan);
     if pool.deleting {
         return Vec::new();
     }
-    plan_node_requests(input, scaled, released, unplaced, plan)
+    let requests = plan_node_requests(input, scaled, released, unplaced, plan);
+
+    // A start is not near if it needs nodes that the pool could rent, and does not.
+    if !unplaced.kept_for_rental.is_empty()
+        && requests.is_empty()
+        && scaled.growth > 0
+        && !nodes.is_changing()
+    {
+        plan.commands.truncate(first_release);
+        release_idle(input, nodes, pool, unplaced, &BTreeSet::new(), plan);
+    }
+    requests
 }
 
 /// Releases the nodes that will take no run again: unusable, drained and some cordoned ones.
@@ -120,7 +133,7 @@ fn give_back(
     let for_singles = unplaced.nodes_for_singles(state, pool, &unplaced.limit, nodes.coming().len() as u64);
     let coming = nodes.coming().skip(claimed + for_singles as usize);
 
-    let is_free = |node: &NodeId| !unplaced.kept.contains(node) && !plan.over_quota.contains(node);
+    let is_free = |node: &NodeId| !unplaced.keeps(*node) && !plan.over_quota.contains(node);
     let released =
         Vec::from_iter(coming.chain(nodes.idle()).map(|(_, node)| node).filter(is_free).take(surplus));
     let reason = ReleaseReason::Incomplete { run: gang };
@@ -342,12 +355,13 @@ fn list_requests(
     requests
 }
 
-/// Releases the nodes that have been idle for too long, and returns their number.
+/// Releases the nodes that have been idle for too long, and returns their number. Those that are `also_kept` stay.
 fn release_idle(
     input: &PlanInput<'_>,
     nodes: &PoolNodes,
     pool: &Pool,
     unplaced: &Unplaced<'_>,
+    also_kept: &BTreeSet<NodeId>,
     plan: &mut Plan,
 ) -> u32 {
     let settings = &pool.settings;
@@ -384,7 +398,7 @@ fn release_idle(
             serving -= 1;
             continue;
         }
-        if unplaced.kept.contains(&node) || plan.spared.contains(&node) || input.silent.contains(&node) {
+        if [&unplaced.kept, also_kept, &plan.spared, input.silent].iter().any(|kept| kept.contains(&node)) {
             continue;
         }
         // The waiting runs would request this node again, and be told that they start on its successor.

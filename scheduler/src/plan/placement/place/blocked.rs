@@ -13,7 +13,7 @@ use crate::plan::placement::kept_starts::StartKind;
 use crate::plan::placement::reservation::{PlannedStart, ReservationRequest, StartSearch};
 use crate::plan::placement::timeline::PoolInPass;
 use crate::plan::placement::timeline::ReservationKind;
-use crate::plan::placement::unplaced::{BlockedGangs, EqualGangs, ScatteredGang};
+use crate::plan::placement::unplaced::{BlockedGangs, EqualGangs, ScatteredGang, Unplaced};
 use crate::plan::scaling::node_count::elements_per_node;
 use crate::policy::{Backfill, Topology};
 use crate::time::Millis;
@@ -255,7 +255,9 @@ impl<'q> PoolPlacement<'_, 'q> {
         }
         if start.at <= self.input.now.after(lead) {
             // Busy nodes are not released anyway, and they are most of a wide reservation.
-            self.unplaced.kept.extend(nodes.iter().filter(|node| self.nodes.is_idle(**node)));
+            let Unplaced { kept, kept_for_rental, .. } = &mut self.unplaced;
+            let kept = if start.future_nodes > 0 { kept_for_rental } else { kept };
+            kept.extend(nodes.iter().filter(|node| self.nodes.is_idle(**node)));
         } else if !is_scattered {
             self.unplaced.distant.get_or_insert(run);
         }
