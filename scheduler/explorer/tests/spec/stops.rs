@@ -193,10 +193,11 @@ impl TinyCluster {
             self.list_units_of_holder(booking, booking.until).into_iter().map(|run| vec![run]).collect();
         list_selections(&own_units).iter().any(|runs| {
             [booking.gpus, all_booked, GpuSet::ALL].into_iter().any(|within| {
-                // A run cannot use GPUs that may be reserved for a run ahead of it.
+                // A run cannot use GPUs that may be reserved for a run ahead of it, nor recall a gang for its unbooked GPUs alone.
                 let is_kept_out = |run| {
                     !spared.list_placements(run, self.job(run).min_size, RuleReading::Must).any(|gpus| {
                         within.contains(gpus)
+                            && !self.has_idle_recall(run, gpus, all_booked)
                             && spared.rate_start(run, gpus, &spared.with_start(run, gpus))
                                 == StartEffect::Harmless
                     })
@@ -205,6 +206,16 @@ impl TinyCluster {
                     && (!spared.fit_together(runs, within, RuleReading::Must)
                         || matches!(runs[..], [run] if is_kept_out(run)))
             })
+        })
+    }
+
+    /// Returns whether a start of `run` on `gpus` takes GPUs of a unit that is recalled for it, but none that are `booked`.
+    fn has_idle_recall(&self, run: usize, gpus: GpuSet, booked: GpuSet) -> bool {
+        self.units.iter().any(|unit| {
+            unit.notice
+                .is_some_and(|notice| (notice.kind, notice.beneficiary) == (NoticeKind::Booking, Some(run)))
+                && gpus.overlaps(unit.gpus())
+                && !gpus.overlaps(unit.gpus() & booked)
         })
     }
 
