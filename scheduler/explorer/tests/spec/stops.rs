@@ -29,7 +29,7 @@ pub(crate) fn check_stops(before: &TinyCluster, after: &mut TinyCluster, breache
         let is_permitted = match (notice.kind, notice.beneficiary) {
             (NoticeKind::Cancel, _) => true,
             (NoticeKind::NodeLeaves, _) => unit.gpus().overlaps(after.leaving),
-            (NoticeKind::Booking, _) => after.bookings.iter().any(|booking| after.may_clear(unit, booking)),
+            (NoticeKind::Booking, _) => after.may_recall(unit, &[unit.id]),
             (NoticeKind::Grow, _) => before.may_grow(unit) || after.may_grow(unit),
             (NoticeKind::Postpone, _) => {
                 let run = &after.runs[unit.run];
@@ -45,7 +45,16 @@ pub(crate) fn check_stops(before: &TinyCluster, after: &mut TinyCluster, breache
             (_, None) => false,
         };
         if !is_permitted {
-            breaches.push(after.report_forbidden(unit, notice.kind));
+            // If a holder needs some of the entry's recalls, but not this one, it has the right and a needless victim.
+            let recalls = noticed.iter().filter(|(_, other)| other.kind == NoticeKind::Booking);
+            let recalled = Vec::from_iter(recalls.map(|(other, _)| other.id));
+            breaches.push(if notice.kind == NoticeKind::Booking && after.may_recall(unit, &recalled) {
+                after
+                    .report(BreachKind::NeedlessVictim, notice.beneficiary.unwrap_or(unit.run))
+                    .with(["recall"])
+            } else {
+                after.report_forbidden(unit, notice.kind)
+            });
         } else if notice.kind == NoticeKind::Grow {
             after.promise_restart(unit, after.job(unit.run).min_size, None);
         } else if let (NoticeKind::Booking, Some(run)) = (notice.kind, notice.beneficiary)
@@ -165,8 +174,13 @@ impl TinyCluster {
             .with_if(self.runs[unit.run].has_checkpoint, "saves")
     }
 
-    /// Returns whether `booking` may stop `unit`: for maintenance, or because runs of its holder need the unit's GPUs.
-    fn may_clear(&self, unit: &RunningUnit, booking: &TinyBooking) -> bool {
+    fn may_recall(&self, unit: &RunningUnit, staying: &[u64]) -> bool {
+        self.bookings.iter().any(|booking| self.may_clear(unit, booking, staying))
+    }
+
+    /// Returns whether `booking` may stop `unit`: for maintenance, or because runs of its holder need the unit's GPUs, and
+    /// would not fit beside the `staying` units.
+    fn may_clear(&self, unit: &RunningUnit, booking: &TinyBooking, staying: &[u64]) -> bool {
         let job = self.job(unit.run);
         let ends_in_time = self.find_end(unit).is_some_and(|end| end <= booking.from);
         let is_due = self.now + job.grace >= booking.from && !ends_in_time;
@@ -184,7 +198,7 @@ impl TinyCluster {
         let window = self.advance_to(self.now);
         let cleared = window.without(|other| other.notice.is_some());
         let spared = window.without(|other| {
-            other.id != unit.id && other.notice.is_some_and(|notice| !notice.kind.restarts())
+            !staying.contains(&other.id) && other.notice.is_some_and(|notice| !notice.kind.restarts())
         });
         let of_holder =
             window.bookings.iter().filter(|other| other.holder == booking.holder && other.from <= window.now);
