@@ -45,15 +45,19 @@ impl MoveCandidates {
     }
 }
 
-/// Moves the runs that wait for no new VM, and returns whether any has moved: those without slack before their deadline, to
-/// dedicated pools, and guests that can start at home. This comes before the `requests` are granted, which would rent for them.
+/// Moves the runs that wait for no new VM, and returns whether any has moved: those without slack before their deadline or
+/// with too many evictions, to dedicated pools, and guests that can start at home. This comes before the `requests` are
+/// granted, which would rent for them.
 pub(super) fn leave_before_rentals(
     input: &PlanInput<'_>,
     index: &Index,
     requests: &[NodeRequest],
     plan: &mut Plan,
 ) -> bool {
-    let late = deadlines::list_late_runs(input, index, requests);
+    let mut late = deadlines::list_late_runs(input, index, requests);
+    for own in requests.chunk_by(|one, other| one.pool == other.pool) {
+        late.extend(fallback::list_evicted_runs(input, index, own[0].pool));
+    }
     let mut guests = fallback::list_waiting_guests(input, index);
     guests.retain(|(_, run)| requests.iter().any(|request| request.pool == run.pool));
     if late.is_empty() && guests.is_empty() {

@@ -251,3 +251,18 @@ fn a_serverless_run_can_be_retried_after_days() {
     assert_eq!(pools.count(), 1, "a client made this pool");
     cluster.check();
 }
+
+#[test]
+fn a_gang_that_is_due_for_a_dedicated_pool_rents_no_low_priority_vms() {
+    let mut cluster = ManualCluster::new();
+    cluster.apply_pool(low_priority("spot", 2));
+    cluster.apply_pool(pool("steady", 4, 0, 2));
+    let mut train = Submit { pool: Some("spot".into()), ..run("train", 2, Need::WholeNode) };
+    train.scheduling.gang = Some(Gang::default());
+    train.scheduling.dedicated_after = Some(0);
+    cluster.submit(train);
+
+    let nodes = Vec::from_iter(cluster.core.state().pools().map(|(_, pool)| pool.nodes));
+    assert_eq!(nodes, [0, 2]);
+    cluster.check();
+}

@@ -27,7 +27,7 @@ const RUNS_PER_PASS: usize = 1024;
 
 /// The dedicated pools to which the runs of each pool may move.
 type DedicatedPools<'a> = BTreeMap<PoolId, PoolList<'a>>;
-type PoolList<'a> = Vec<(PoolId, &'a Pool)>;
+pub(super) type PoolList<'a> = Vec<(PoolId, &'a Pool)>;
 
 /// A run with a deadline, its pool, and the dedicated pools to which it may move.
 struct DeadlineRun<'a> {

@@ -1,6 +1,7 @@
 //! Moves waiting runs out of a pool that can get no node: to the pool's fallbacks, back to the runs' home pool, or to a
 //! dedicated pool if their low-priority VMs were evicted too often.
 
+use super::deadlines::PoolList;
 use super::routes::{FallbackRoute, Routes, fallback_delay};
 use super::run_moves::{MoveObstacle, MoveTarget, RunMoves, find_dedicated_pools, keep_permitted_pools};
 use crate::ids::{PoolId, RunId};
@@ -90,18 +91,30 @@ pub(super) fn fall_back(moves: &mut RunMoves<'_>, Overflow { pool: id, leaving }
     // Changes in other pools do not mark this pool as dirty, so replan it periodically.
     plan.waits = true;
 
-    // Runs that were evicted too often go to dedicated VMs.
-    if pool.settings.tier == Tier::LowPriority {
-        let runs = queue.evicted_too_often().take(MOVES_PER_PASS);
-        for run in runs.filter(|run| !state.has_offer_of(*run, Tier::Dedicated)) {
-            let dedicated = keep_permitted_pools(state, run, &find_dedicated_pools(state, pool));
-            moves.move_run(run, &dedicated, MoveTarget::AnyNodes, plan);
-        }
+    for (run, _, dedicated) in list_evicted_runs(moves.input, moves.index, id) {
+        moves.move_run(run, &dedicated, MoveTarget::AnyNodes, plan);
     }
 
     if leaving != LeavingRuns::None {
         Mover::new(moves, plan).move_queue(id, pool, queue, leaving);
     }
+}
+
+/// Lists the runs of the pool `id` that were evicted too often, each with that pool and the dedicated pools to which it may
+/// move.
+pub(super) fn list_evicted_runs<'a>(
+    input: &PlanInput<'a>,
+    index: &Index,
+    id: PoolId,
+) -> Vec<(RunId, PoolId, PoolList<'a>)> {
+    let state = input.state;
+    let pool = state.pool(id).filter(|pool| pool.settings.tier == Tier::LowPriority);
+    let Some((pool, queue)) = pool.zip(index.queue(id)) else { return Vec::new() };
+
+    let runs = queue.evicted_too_often().take(MOVES_PER_PASS);
+    runs.filter(|run| !state.has_offer_of(*run, Tier::Dedicated))
+        .map(|run| (run, id, keep_permitted_pools(state, run, &find_dedicated_pools(state, pool))))
+        .collect()
 }
 
 /// Moves waiting guests, which are runs outside the pool that they were submitted to, back to their home pool or on to
