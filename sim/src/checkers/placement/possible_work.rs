@@ -221,6 +221,22 @@ fn may_yield_to_booting_nodes(state: &State, id: PoolId, pool: &Pool) -> bool {
         && state.nodes().any(|(_, node)| node.pool != id && node.is_coming())
 }
 
+/// Returns `true` if a run of `queue` lacks quota by the time that a new node is ready, because a budget runs out.
+fn is_limited_after_boot(
+    state: &State,
+    id: PoolId,
+    pool: &Pool,
+    queue: &[WaitingRun<'_>],
+    context: &ScanContext<'_>,
+) -> bool {
+    let boot = pool.usual_boot_time();
+    is_constrained(state, id) && {
+        let ready = Now { time: context.now.after(boot), wall: context.wall.after(boot) };
+        let constraints = NaiveConstraints::new(state, id, pool, &NaiveRunQuota::for_pass(state, ready));
+        queue.iter().any(|one| constraints.is_limited(one.id, &NaiveDemand::of(one.run)))
+    }
+}
+
 /// Returns a start or a request for nodes that the waiting runs of `pool` certainly call for.
 fn scan_queue(state: &State, id: PoolId, pool: &Pool, context: &ScanContext<'_>) -> Option<Admissible> {
     let ScanContext { now, wall, timeout, .. } = *context;
@@ -250,7 +266,8 @@ fn scan_queue(state: &State, id: PoolId, pool: &Pool, context: &ScanContext<'_>)
     if let Some(first) = fitting.iter().find(is_first) {
         return Some(Admissible::Place(first.id));
     }
-    if may_yield_to_booting_nodes(state, id, pool) {
+    if may_yield_to_booting_nodes(state, id, pool) || is_limited_after_boot(state, id, pool, &queue, context)
+    {
         return None;
     }
     if pool.offer.is_some() {
