@@ -2,7 +2,7 @@
 
 use super::Challenger;
 use crate::mutants::{self, Mutant};
-use crate::plan::placement::timeline::PoolInPass;
+use crate::plan::placement::timeline::{PoolInPass, is_ending};
 use crate::plan::stopping::victims::StopUnit;
 use crate::resources::{Need, Resources};
 use crate::state::run_quota::is_within_device_share;
@@ -65,13 +65,14 @@ impl Challenger<'_> {
             return true;
         }
 
-        // The other run's GPUs may be its team's own, so it stays unless CPUs or memory are short. A run that grows
-        // frees those of its present members.
+        // The other run's GPUs may be its team's own, so it stays unless CPUs or memory are short. Those of stopping attempts
+        // will be free, and so will those of the present members of a run that grows.
         let members = self.demand.members.min(size.gpu_milli / each.gpu_milli);
-        let growing = state
-            .attempts_on(other.node)
-            .filter(|(_, own)| own.slot.run == self.id && self.run.elastic().is_some());
-        node.free.times(&Resources { gpu_milli: 0, ..each }).saturating_add(growing.count() as u64)
-            < members.into()
+        let is_freed = |attempt: &&Attempt| {
+            is_ending(attempt, input.now) || (attempt.slot.run == self.id && self.run.elastic().is_some())
+        };
+        let freed = state.attempts_on(other.node).map(|(_, attempt)| attempt).filter(is_freed);
+        let free = freed.fold(node.free, |free, attempt| free.plus(&attempt.resources));
+        free.times(&Resources { gpu_milli: 0, ..each }) < members.into()
     }
 }
