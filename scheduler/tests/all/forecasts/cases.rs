@@ -116,7 +116,7 @@ fn submit_known_and_unknown(cloud: &mut ForecastCloud, known: u64, unknown: u64)
 }
 
 fn one_budget(cloud: &mut ForecastCloud, vcpu_hours: u64) {
-    let budget = Some(Budget::new(vcpu_hours, Period::Month));
+    let budget = Some(Budget::new(vcpu_hours, Period::Day));
     set_quota(cloud, quota(Some("default")), Allowance { budget, ..Allowance::default() });
 }
 
