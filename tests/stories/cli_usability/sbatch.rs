@@ -181,7 +181,7 @@ fn every_job_of_a_long_queue_has_a_reason_and_the_first_have_a_start() -> Result
     let lines = r#"submit() { sbatch --parsable -p pair -N 2 --exclusive -t 60 --wrap 'sleep 1000' "$@"; }
         running=$(submit); until [ $(squeue -h -j $running -o %t) = R ]; do sleep 0.1; done
         first=$(submit); ids=$first,$(submit -d afterok:$first)
-        for _ in $(seq 110); do last=$(submit); done
+        for _ in $(seq 110); do last=$(submit -N 1); done
         squeue -h -t PD -o %r | uniq -c; squeue -h -j $ids,$last -o %r; squeue -h -t PD -o %S | head -n 1"#;
     let output = run_stdout(&cluster, &format!("{LINKS}\n{lines}"))?;
 
