@@ -159,7 +159,8 @@ impl SimulatedWorld {
             if let Some(controller) = self.controllers.get(&id)
                 && !controller.core.as_ref().is_some_and(|core| core.is_draining())
             {
-                let (life, input) = (controller.life, Box::new(Input::Drain { force }));
+                let life = controller.life;
+                let input = Box::new(Input::Drain { force });
                 self.reach_controller(id, ToController::Input { life, input });
             }
         }

@@ -337,7 +337,10 @@ impl CaseDriver<'_> {
             let replan = future.cluster.now + REPLAN_INTERVAL.0 / 1000;
             future.wake_at(future.find_next_wakeup().map_or(replan, |time| time.min(replan)));
 
-            match future.rentals[node].filter(|_| future.node_ids[node] == self.node_ids[node]) {
+            if future.node_ids[node] != self.node_ids[node] {
+                return false;
+            }
+            match future.rentals[node] {
                 Some(TinyRental { phase: RentalPhase::Idle { .. }, .. }) => {}
                 rental => return rental.is_some_and(|rental| rental.phase == RentalPhase::Busy),
             }
